@@ -15,7 +15,7 @@ The subpackages are listed from the top layer down. Each imports only the subpac
     consul        the Consul-compatible agent
     etcd          the etcd-compatible server
     zookeeper     the ZooKeeper-compatible server
-    frontend      what the etcd and ZooKeeper servers share
+    frontend      code that the etcd and ZooKeeper servers share
     process       terminal output, signals, child processes and systemd
     testing       deterministic simulation of programs under faults
     visualise     HTML replays of traces

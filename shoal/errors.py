@@ -1,7 +1,7 @@
 """The exception hierarchy of members and nodes.
 
-The message suggests a remedy, and `__cause__` contains the underlying error. Invalid arguments
-raise `ValueError` or `TypeError`.
+An exception's message suggests a remedy, and its `__cause__` contains the underlying error. Invalid
+arguments raise `ValueError` or `TypeError` instead.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def _unpickle(kind: type[ShoalError], args: tuple[object, ...]) -> ShoalError:
 
 
 class CannotStart(ShoalError):
-    """The address cannot be bound, or the directory cannot be used.
+    """The member or node cannot start, for example because its address or directory is unusable.
 
     No socket or file is left open.
     """
@@ -50,7 +50,10 @@ class Unreachable(ShoalError):
 
 
 class Refused(ShoalError):
-    """A command was rejected and had no effect; `__cause__` is the state machine's error."""
+    """A command was rejected and had no effect.
+
+    If a state machine rejected the command, `__cause__` is that state machine's error.
+    """
 
 
 class NotRunning(ShoalError):
@@ -58,7 +61,7 @@ class NotRunning(ShoalError):
 
 
 class NameTaken(NotRunning):
-    """A majority of members knows another member by this name. Restart under a different name."""
+    """Another member has this member's name, according to a majority. Restart under a new name."""
 
 
 def again(ended: NotRunning) -> NotRunning:

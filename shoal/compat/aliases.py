@@ -1,7 +1,7 @@
 """The table of moved modules, and the import hook that resolves their old names.
 
 The hook is the last entry of `sys.meta_path`, so Python consults it only for a module that has no
-file. Type checkers and the documentation see the current names only.
+file. Type checkers and the documentation see only the current names.
 """
 
 from __future__ import annotations

@@ -27,10 +27,10 @@ ATTEMPT = 1.0
 
 
 class Client:
-    """A member that uses the store.
+    """A client of the store, which joins the cluster as a member.
 
     Args:
-        name: The client's name, which no other member has.
+        name: The client's name, which must be unique in the cluster.
         servers: The servers' addresses by name.
         rng: Ignored; accepted for compatibility with version 0.1.
         patience: Seconds after which a command or a read fails.

@@ -27,8 +27,8 @@ RELEASE_TIMEOUT: Final = 1.0
 #: Seconds that the first attempt may take even if the caller's timeout is shorter.
 FIRST_ATTEMPT: Final = 1.0
 
-#: Delay in seconds before a holder starts to watch its key, so that a short hold needs no watch.
-#: During the delay, the holder's ticket still blocks the next contender.
+#: Delay in seconds before a holder starts to watch its key, so that a short hold needs no watch. If
+#: the key is deleted during the delay, the holder's ticket still blocks the next contender.
 MONITOR_DELAY: Final = 0.1
 
 
@@ -47,7 +47,10 @@ class Deadline:
         self._is_waiting = False
 
     def start_waiting(self) -> bool:
-        """Apply the exact timeout from now on; return whether this is the first wait."""
+        """Replace the first attempt's extended timeout with the caller's timeout.
+
+        Return True if the timeout was replaced, which happens only on the first call.
+        """
         if self._is_waiting or self.scope.expired():
             return False
         self._is_waiting = True
@@ -115,7 +118,11 @@ class Resource:
         return own + [each for each in holds if each.owner != owner]
 
     def current(self, owner: Hashable) -> Acquisition | None:
-        """Return the hold that applies to a task or thread; the last hold if none is active."""
+        """Return the hold that a task or thread refers to.
+
+        This is the newest hold of `owner`, or else the oldest hold of another owner. If all holds
+        were released, it is the hold that was granted last.
+        """
         return next(iter(self._candidates(owner)), self._last)
 
     def remove(self, owner: Hashable, *, is_block: bool) -> Acquisition:
@@ -137,7 +144,7 @@ class Acquisition:
     Attributes:
         claim: The granted claim; None until the hold is granted.
         ended: Set when the hold is released or lost.
-        loss: Why the hold was lost; None if it was not lost.
+        loss: The reason why the hold was lost; None if the hold was not lost.
     """
 
     def __init__(self, resource: Resource, owner: Hashable, *, is_block: bool) -> None:
@@ -167,7 +174,7 @@ class Acquisition:
         return claim.fencing if claim is not None and (self._is_released or self.is_held) else 0
 
     async def acquire(self, timeout: float | None) -> bool:
-        """Wait for the hold; return False after `timeout` seconds."""
+        """Wait for the hold; return True if it is granted, or False after `timeout` seconds."""
         resource, limit = self.resource, Deadline(timeout)
 
         def on_wait(claim: Claim) -> None:
@@ -189,7 +196,7 @@ class Acquisition:
         return granted
 
     async def _contend(self, on_wait: Callable[[Claim], None] | None) -> bool | None:
-        """Try to acquire with one ticket.
+        """Make one attempt to acquire the resource, using a new ticket.
 
         Return whether the hold was granted, or None if the caller must retry.
         """

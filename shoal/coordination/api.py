@@ -137,7 +137,8 @@ class CoordinationAPI(KeyValueAPI):
         """Return a work queue that delivers each job at least once, with `put` and `take`.
 
         Args:
-            name: The name of the queue. It uses the keys under `NAME/jobs/` and `NAME/claims/`.
+            name: The name of the queue. The queue uses the keys under `NAME/jobs/` and
+                `NAME/claims/`.
             ttl: Seconds after which the job of a dead worker is available again; at least 1.
         """
         return Queue(self._backend, check_name("queue", name), check_ttl(ttl))

@@ -1,9 +1,9 @@
 """A reusable barrier.
 
 Each party writes a ticket, which is a key that the party's session owns. The ticket of a dead party
-therefore expires. Another key, the gate, stores a revision, and every party whose ticket was
-created up to that revision may pass. A party that sees enough waiting tickets advances the gate.
-The last party to leave deletes the gate.
+therefore expires. Another key, the gate, stores a revision. A party may pass if its ticket was
+created at or before that revision. A party that sees enough waiting tickets advances the gate's
+revision. The last party to leave deletes the gate.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class _Party(Ticket):
         self._created = 0
 
     async def wait(self, on_wait: Callable[[], object]) -> None:
-        """Arrive, and wait for the other parties.
+        """Write this party's ticket, and wait for the other parties.
 
         Raises:
             TicketLost: The session expired before the barrier opened.
@@ -67,7 +67,7 @@ class _Party(Ticket):
         return gate is not None and int(gate.value) >= self._created
 
     async def _open(self, gate: Entry | None, tickets: tuple[Entry, ...]) -> bool:
-        """Try to open the barrier if this party completes a group.
+        """Try to open the barrier if this party belongs to a complete group of waiting parties.
 
         Return whether a write was attempted.
         """
@@ -84,7 +84,7 @@ class _Party(Ticket):
         return True
 
     async def _follow(self, position: Position, timeout: float) -> tuple[bool, Position]:
-        """Return whether the next changes of the gate admit this party, and the new position."""
+        """Wait for the gate to change; return whether it admits this party, and the position."""
         try:
             events, position = await self.store.changes(one_key(self._gate), position, timeout)
         except WatchLost:
@@ -109,7 +109,7 @@ class _Party(Ticket):
         return result.branch
 
     def cleanup(self) -> Txn:
-        """Return the transaction that leaves the barrier; its first result is the gate."""
+        """Return the transaction that leaves the barrier. Its first operation reads the gate."""
         gate = self._gate
         # A party that withdraws rewrites the gate, so that a concurrent attempt to open the gate
         # fails and counts the tickets again.

@@ -2,8 +2,8 @@
 
 Each contender writes one ticket, a key that its session owns. Tickets are served in the order of
 their creation. A contender watches only the ticket that blocks it, so a release wakes only the next
-contenders. No ticket can be inserted before an existing ticket, so a stale read that shows no
-earlier ticket is sufficient.
+contenders. No ticket can be inserted before an existing ticket. A contender may therefore proceed
+as soon as any read, even a stale one, shows no earlier ticket.
 
 Source: the lock recipes of ZooKeeper and of etcd's `concurrency` package.
 """
@@ -31,7 +31,8 @@ from shoal.errors import Refused
 #: contender's watch may use a server that is partitioned from the leader.
 RECHECK_MAX: Final = 10.0
 
-#: Seconds for which a contender waits without a watch for a ticket of its own session.
+#: Seconds for which a contender waits for the release of another ticket of the same session before
+#: the contender starts a watch.
 LOCAL_WAIT: Final = 0.25
 
 #: The suffix of the ticket of a shared lock.
@@ -51,7 +52,7 @@ class Ticket:
     Attributes:
         key: The key.
         is_written: Whether a write of the key was sent.
-        is_in_doubt: Whether that write may still be applied.
+        is_in_doubt: Whether the write of the key is unacknowledged and may still be applied.
     """
 
     def __init__(self, store: Store, session: Session, prefix: str, suffix: str = "") -> None:
@@ -76,7 +77,7 @@ class Ticket:
         return self._checked(result)
 
     async def update(self, *operations: Operation) -> Result:
-        """Run operations if the key exists.
+        """Run operations in a transaction, on the condition that the ticket's key exists.
 
         Raises:
             TicketLost: The key does not exist, or the outcome is unknown.
@@ -105,7 +106,7 @@ class Ticket:
         return Txn((Check(self.key),), (Delete(self.key),))
 
     async def release(self) -> bool | None:
-        """Delete the key and release the session.
+        """Delete the ticket's key, and end the ticket's use of its session.
 
         Return whether the ticket was still held, or None if that is unknown.
         """
@@ -118,7 +119,7 @@ class Ticket:
         return None if result is None else self._released(result)
 
     def _handoff(self) -> Txn | None:
-        """Return a variant of `cleanup` that also grants the next hold, if there is one."""
+        """Return a variant of `cleanup` that also grants the next hold; None if not possible."""
         return None
 
     def _released(self, result: TxnOk) -> bool:
@@ -134,7 +135,7 @@ class Claim(Ticket):
         prefix: The key prefix of the wait queue's tickets.
         value: The ticket's value.
         permits: The limit of a semaphore; None for a lock.
-        is_shared: Whether only exclusive tickets block this one.
+        is_shared: Whether this is a shared ticket, which only exclusive tickets block.
 
     Attributes:
         fencing: The fencing token, once granted.
@@ -206,7 +207,8 @@ class Claim(Ticket):
     async def _enqueue(self) -> TxnOk:
         """Write the ticket.
 
-        The first two results are the ticket and the contents of the wait queue.
+        The transaction's first result is the ticket's entry. Its second result lists the tickets in
+        the wait queue.
         """
         return expect(await self.create(self._value, self._line()), TxnOk)
 
@@ -264,7 +266,7 @@ class Claim(Ticket):
         return found.entries[1:], found.revision
 
     async def _wait_for_local_release(self, blocker: Entry) -> bool:
-        """Return whether this client releases a ticket within `LOCAL_WAIT`."""
+        """Return whether this client owns `blocker` and releases it within `LOCAL_WAIT` seconds."""
         if (released := self.session.tickets.get(blocker.key)) is None:
             return False
         with suppress(TimeoutError):
@@ -296,7 +298,7 @@ class Claim(Ticket):
         return entry.create_revision == self.held.create_revision
 
     async def _tend(self, entry: Entry) -> float:
-        """Maintain the held entry; return the seconds until the next call."""
+        """Maintain the held key; return the seconds until `monitor` must call this method again."""
         del entry
         return self.recheck
 

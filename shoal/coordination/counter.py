@@ -1,9 +1,9 @@
-"""Counters, by compare-and-swap.
+"""Implements counters with compare-and-swap transactions.
 
 Each attempt is an ordinary transaction that any store can apply. The transaction also encodes the
-increment in a condition that is always true. A Shoal leader recognises that condition and rewrites
-the attempt to use the counter's value after the preceding log entries. Concurrent attempts
-therefore do not conflict.
+increment in a condition that is always true. A Shoal leader recognises that condition. It rewrites
+the attempt to use the value that the counter will have once the preceding log entries are applied.
+Concurrent attempts therefore do not conflict.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ from kvstore.commands import Check, Get, Put, Txn
 from kvstore.results import GetOk, PutOk, TxnOk
 from shoal.coordination.store import Store, expect
 
-#: The prefix of the operand in the condition that marks an increment. The increment follows it.
+#: The prefix of the operand in the condition that marks a transaction as an increment. The rest of
+#: the operand is the amount to add.
 MARK: Final = "shoal increment by "
 
 #: The initial and the maximum random backoff after a conflict, in seconds.

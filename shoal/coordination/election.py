@@ -74,7 +74,10 @@ class Election(PublicObject):
         )
 
     async def leader(self) -> Leader | None:
-        """Return the current leader, or None. A dead leader is reported for up to its `ttl`."""
+        """Return the current leader, or None if there is no leader.
+
+        A leader that has died is still returned for up to `ttl` seconds.
+        """
         first = await self._store.read(Range(self._prefix, sort="create", limit=1))
         return _leader({entry.key: entry for entry in expect(first, RangeOk).entries})
 

@@ -5,10 +5,10 @@ contender in the queue therefore locks the key too. If the queue is empty, a sin
 queue and locks the key.
 
 If the holder knows the next exclusive waiter, the transaction that releases the lock also locks the
-key for that waiter. This handoff takes one write instead of two consecutive writes.
+key for that waiter. With this handoff, passing on the lock takes one write instead of two.
 
-Only one session can lock a key. Shared holders therefore lock the key with a group session that
-each of them renews. The last holder to leave unlocks the key.
+Only one session can lock a key. The holders of a shared lock therefore lock the key with a common
+session, the group session, which each of them renews. The last holder to leave unlocks the key.
 
 A key that was created only for locking is deleted when the lock is released. The session cannot own
 that key, because the session's expiry would also delete a value that the holder has stored there.
@@ -45,7 +45,7 @@ from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.coordination.session import RENEWALS, Session
 from shoal.coordination.store import Store, expect, one_key, refusals
 
-#: The flags of a key that a lock has created. Any plain write resets them.
+#: The `flags` value that marks a key as created by a lock. An ordinary write resets the flags.
 LOCK_ONLY: Final = 0x73686F616C4C
 
 #: The prefix under which the keys that locks have created are listed.
@@ -58,7 +58,8 @@ _LINES: Final = "\0shoal/lock/"
 #: the key's lock session alone does not identify the holder.
 _FIRST: Final = b"first"
 
-#: The prefix of the value of a ticket that accepts a handoff. The locked key's value follows it.
+#: The prefix of the value of a ticket that accepts a handoff. The rest of the ticket's value is the
+#: value to store in the locked key.
 _NEXT: Final = b"next "
 
 #: Maximum size in bytes of a lock value that can be stored in a ticket for a handoff.
@@ -68,7 +69,7 @@ _NEXT_BYTES_MAX: Final = 1024
 #: many handoffs the key is unlocked, so that version 0.1 clients do not starve.
 HANDOFFS_MAX: Final = 15
 
-#: The prefix of a group session's ID. The TTL in milliseconds follows.
+#: The prefix of a group session's ID. In the ID, the TTL in milliseconds follows the prefix.
 _GROUP: Final = "shoal readers "
 
 
@@ -133,7 +134,7 @@ class ExclusiveKeyLock(_KeyLock):
         self._handoffs = 0
 
     def _try_unseen(self) -> tuple[Operation, ...]:
-        """Return the operations that lock the key in the usual cases, without reading it first."""
+        """Return operations that try to lock the key without knowing its current entry."""
         name, value = self._name, self._key_value
         is_stored = Check(name, "lock", "=", ""), Check(name, "flags", "!=", LOCK_ONLY)
         keep = (Txn(is_stored, (Lock(name, self._locker),)),) if value is None else ()
@@ -141,7 +142,7 @@ class ExclusiveKeyLock(_KeyLock):
         return Put(self.key, _FIRST), Txn((Check(name, operand=False),), create, keep)
 
     def _try_seen(self, entry: Entry) -> tuple[Operation, ...]:
-        """Return the operations that lock the key if it is unchanged."""
+        """Return the operations that try to lock the key if it has not changed since `entry`."""
         name, value = self._name, self._key_value
         is_unchanged = Check(name, "mod", "=", entry.mod_revision)
         if entry.lock_session:
@@ -173,7 +174,7 @@ class ExclusiveKeyLock(_KeyLock):
         return done
 
     async def _read_line(self, *, stale: bool) -> RangeOk:
-        """Read the wait queue and the next ticket, and detect a handoff from the last holder."""
+        """Read the wait queue and the next ticket, and detect a handoff to this contender."""
         tickets = Range(self.prefix, sort="create", min_create_revision=self._created, limit=2)
         read = Txn(then=(self._line(), tickets, Get(self._name)))
         line, found, locked = expect(await self.store.read(read, stale=stale), TxnOk).results
@@ -370,7 +371,10 @@ def _group_ttl(session: str) -> float:
 
 
 def _delay(result: Result) -> float | None:
-    """Return the seconds of lock delay that made a transaction fail; None for any other result."""
+    """Return the remaining seconds of the lock delay that made a transaction fail.
+
+    Return None if the transaction did not fail because of a lock delay.
+    """
     for refusal in refusals(result):
         if isinstance(refusal, Delayed):
             return (refusal.until - refusal.now) / 1000 + 0.01

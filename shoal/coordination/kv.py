@@ -30,11 +30,12 @@ from shoal.parsing.durations import milliseconds
 
 
 class KeyValueAPI:
-    """The keys of a replicated store.
+    """The methods that read, write and watch the keys of a replicated store.
 
     Each call finds the leader, waits if there is no leader, and is executed at most once. A write
-    raises `StoreRefused` if the store rejects it, and `OutcomeUnknown` if no response arrives in
-    time. A call can be cancelled at any time.
+    raises `StoreRefused` if the store rejects it. If no response arrives in time, a write raises
+    `OutcomeUnknown` if it may have been applied, and `NoAnswer` otherwise. A call can be cancelled
+    at any time.
     """
 
     if TYPE_CHECKING:
@@ -129,11 +130,12 @@ class KeyValueAPI:
 
         Args:
             operations: Operations from `shoal.txn`, or commands of `kvstore`.
-            when: Conditions from `shoal.txn`. `operations` run if all of them hold.
+            when: Conditions from `shoal.txn`. `operations` run only if every condition is true.
             otherwise: The operations to run if a condition fails.
 
         Returns:
-            A result that is true if the conditions held. `results` has one item for each operation.
+            A result that is truthy if every condition was true. Its `results` attribute has one
+            item for each operation that ran.
 
         Raises:
             Conflict: The `if_revision` of an operation is not the key's revision.
@@ -158,7 +160,8 @@ class KeyValueAPI:
 
         Args:
             key: The key.
-            after: Return only changes after this revision, such as `revision` of an earlier watch.
+            after: Yield only the changes after this revision, without the current value. To resume
+                an earlier watch, pass that watch's `revision`.
         """
         return Watch(self._backend, one_key(check_text("key", key)), after)
 
@@ -220,7 +223,8 @@ class KeyValueAPI:
 def _claiming(operation: Operation, checked: Container[str | None]) -> Operation:
     """Return the operation, changed so that a conditional write always creates a revision.
 
-    Otherwise two writes with the same condition would both succeed if the value is unchanged.
+    Without `force`, a write of an unchanged value keeps the key's revision, so two writes with the
+    same condition could both succeed.
     """
     if type(operation) is not Put or operation.force:
         return operation

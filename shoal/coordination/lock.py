@@ -70,7 +70,7 @@ class _Block:
             self._has_cancelled = self._task.cancel()
 
     def leave(self) -> bool:
-        """Return whether the loss is the only reason for a cancellation of the task."""
+        """Stop monitoring the hold; return whether only its loss has cancelled the task."""
         task, self._task = self._task, None
         assert task is not None
         self._acquisition.ended.unsubscribe(self._cancel)
@@ -139,7 +139,7 @@ class Lock(Acquirable[Hold]):
     """A distributed lock: see `Node.lock`. It is reusable, and tasks may share it.
 
     `is_held`, `fencing`, `wait_lost` and `release` refer to the caller's own hold. If the caller
-    has no hold, they refer to the oldest hold of this object.
+    has no hold, they refer to the oldest active hold that was acquired through this object.
     """
 
     def __init__(self, store: Any, name: str, ttl: float, value: bytes | None) -> None:
@@ -170,7 +170,8 @@ class Lock(Acquirable[Hold]):
         The caller is not interrupted if the hold is lost. Check `is_held`, or use `wait_lost`.
 
         Args:
-            timeout: Seconds to wait; 0 for one attempt. By default, the timeout of the lock.
+            timeout: Seconds to wait; 0 for a single attempt. The default is the `timeout` with
+                which the lock was created.
         """
         timeout = self._resource.timeout if timeout is None else check_timeout(timeout)
         acquisition = self._resource.request(_current_task(), is_block=False)

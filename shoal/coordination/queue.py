@@ -1,8 +1,8 @@
 """A work queue with at-least-once delivery.
 
-A job is a key under `NAME/jobs/`. A worker claims it with a key under `NAME/claims/` that its
-session owns, so the job returns to the queue when the worker dies. Idle workers form a wait queue,
-and only the first worker watches the jobs.
+A job is a key under `NAME/jobs/`. A worker claims a job by writing a key under `NAME/claims/`. The
+worker's session owns that key, so the job returns to the queue when the worker dies. Idle workers
+form a wait queue, and only the first worker watches the jobs.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class JobClaim(Claim):
                 await self.store.wait_for_change(under(self._root), revision, self.recheck)
 
     async def _first_unclaimed(self) -> tuple[str, int]:
-        """Return the ID of the oldest available job, or "", and the revision that was read."""
+        """Return the ID of the oldest unclaimed job ("" if none), and the revision of the read."""
         claims, revision = await self.store.select(Range(self._claims, keys_only=True))
         claimed = {entry.key.removeprefix(self._claims) for entry in claims}
         first = Range(self._jobs, keys_only=True, limit=len(claimed) + 1)

@@ -1,16 +1,18 @@
 """Sessions, which own the keys of locks and registrations and expire unless they are renewed.
 
-The client counts a session's TTL from the moment it sent the last acknowledged renewal. The session
-therefore expires by the client's clock before the store gives its locks to another client.
+The client counts a session's TTL from the moment it sent the last acknowledged renewal. The client
+therefore treats the session as expired before the store can grant the session's locks to another
+client.
 
 All locks and registrations with the same TTL share one session, which stays open briefly after its
-last use. An uncontended lock therefore costs one write to acquire and one write to release. Because
-the session may outlive a user, each key must be deleted reliably; see `Session.release`.
+last use. An uncontended lock therefore costs one write to acquire and one write to release. A lock
+or registration that uses a session is called a user. The session may outlive a user, so each user's
+keys must be deleted explicitly; see `Session.release`.
 
 If all users of a session are waiting, the session is renewed half as often. Waiters do not rely on
-the client's clock, so they keep their positions for as long as the store keeps the session. The
-store's clock stops while the cluster has no leader, so their session can outlast an election that
-exceeds its TTL.
+the client's clock, so they keep their positions for as long as the session exists in the store. The
+store's clock stops while the cluster has no leader. A session of waiters can therefore survive a
+Raft election that takes longer than the session's TTL.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.engine.latch import Latch
 from shoal.errors import ShoalError
 
-#: The number of renewals per TTL. The session survives as long as one of them succeeds.
+#: The number of renewals per TTL. The session survives if one renewal succeeds within each TTL.
 RENEWALS: Final = 4
 
 #: The number of renewals per TTL while all users of the session are waiting.
@@ -38,7 +40,8 @@ WAITING_RENEWALS: Final = 2
 #: waiters.
 WAITING_GRACE: Final = 5.0
 
-#: Maximum seconds between two checks of the clock that keeps running during system suspend.
+#: Maximum seconds between two checks of `boot_time`. The checks detect that a session has expired
+#: while the system was suspended.
 CLOCK_INTERVAL: Final = 1.0
 
 #: Seconds between a failed request and its retry.
@@ -48,8 +51,9 @@ RETRY_PAUSE: Final = 0.05
 #: number of keys per session.
 USERS_MAX: Final = 1000
 
-#: The fraction of the TTL that a session must have left to accept a new user. A session of waiters
-#: is renewed before it reaches this fraction, so a client needs only one session per TTL.
+#: The fraction of the TTL that a session must have left to accept a new user. Even a session that
+#: has only waiters is renewed while more than this fraction is left, so a client needs only one
+#: session for each TTL value.
 _MARGIN: Final = 0.4
 
 _CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
@@ -80,7 +84,7 @@ class Session:
         ttl: Seconds from a renewal to the session's expiry.
         lost: Set when the session has expired or may have expired.
         tickets: For each ticket of a `Claim`, a latch that is set after the ticket's release.
-        reason: Why the session was lost.
+        reason: The reason to report if the session is lost.
     """
 
     def __init__(self, store: _Store, ttl: float, active: dict[Session, None]) -> None:
@@ -96,7 +100,8 @@ class Session:
         self._users = 0
         self._waiters = 0  # the number of users that are still waiting for a hold
         self._is_retired = False
-        # The renewal task's timeout while all users wait, and the deadline that a holder needs.
+        # While all users are waiting: the renewal task's extended timeout, and the earlier deadline
+        # that applies as soon as a user becomes a holder.
         self._relaxed: tuple[asyncio.Timeout, float] | None = None
 
     @property
@@ -165,7 +170,7 @@ class Session:
                 self.lose()
 
     def _tighten(self) -> None:
-        """Give the renewal task the deadline that applies to a holder."""
+        """Shorten the renewal task's timeout to the deadline that applies to a holder."""
         relaxed, self._relaxed = self._relaxed, None
         if relaxed is not None and not relaxed[0].expired():
             relaxed[0].reschedule(relaxed[1])
@@ -219,7 +224,8 @@ class Session:
             cleanup: A transaction that is safe to repeat. The transaction is retried until the
                 store acknowledges it or the session expires.
             is_in_doubt: Whether an unacknowledged write may still create `key`.
-            preferred: A transaction that replaces `cleanup`, unless the store rejects it.
+            preferred: A transaction to try instead of `cleanup`. If the store rejects it, `cleanup`
+                is used.
 
         Returns:
             The transaction's result. None if no attempt was acknowledged, or if the condition
@@ -254,7 +260,7 @@ class Session:
         return None
 
     async def _remove_late_write(self, key: str, cleanup: Txn) -> None:
-        """Repeat a cleanup if a delayed write creates its key while the session has users."""
+        """Run `cleanup` again if a delayed write creates `key` while the session has users."""
         while self._users and self.is_alive:
             await asyncio.sleep(self.ttl / RENEWALS)
             with suppress(ShoalError):
@@ -282,8 +288,8 @@ class SessionPool:
         attempts = 0
         while True:
             session = self._current.get(ttl)
-            # The first attempt may have waited for an election. If the second is slow too, a third
-            # would be no faster.
+            # The first attempt to open a session may have been delayed by an election. If the
+            # second attempt is also slow, a third would be no faster, so accept any remaining TTL.
             if session is not None and session.has_room(ttl * _MARGIN if attempts < 2 else 0.0):
                 session.add_user()
                 return session

@@ -50,7 +50,7 @@ class Position(NamedTuple):
 
     Attributes:
         revision: The last revision before the position.
-        origin: Identifies the store, so that a backend can detect its replacement.
+        origin: Identifies the store, so that a backend can detect that the store was replaced.
     """
 
     revision: int
@@ -68,7 +68,8 @@ class Store(ABC):
 
     Attributes:
         has_key_locks: Whether the store has the commands `Lock` and `Unlock`, and hidden keys.
-        has_costly_watches: Whether a contender should avoid watching a ticket of its own session.
+        has_costly_watches: Whether watches are expensive. If so, a contender that is blocked by a
+            ticket of its own session first waits for that ticket's release without a watch.
         resolves_writes: Whether `write` retries until its timeout before it raises
             `OutcomeUnknown`.
         sessions: The client's sessions.
@@ -176,7 +177,7 @@ class Store(ABC):
             task.result()  # a bug: let the event loop log it
 
     def end(self, reason: str) -> None:
-        """Mark every hold as lost and stop the background tasks, when the client closes."""
+        """Mark every hold as lost, and cancel the background tasks. Called when a client closes."""
         self.sessions.end(reason)
         for task in self._tasks:
             task.cancel()
@@ -228,12 +229,12 @@ def under(prefix: str) -> Range:
 
 
 def refusals(result: Result) -> list[object]:
-    """Return the refusals of a failed transaction's operations, or else the result itself."""
+    """Return the refusals of a failed transaction's operations; `[result]` for other results."""
     return [each.refusal for each in result.errors] if isinstance(result, TxnFailed) else [result]
 
 
 def expect(result: Result, kind: type[_T]) -> _T:
-    """Return the result if it has the expected type. Raise a `Refusal` as an exception."""
+    """Return `result` if it is a `kind`; raise `Conflict` or `StoreRefused` for a `Refusal`."""
     if isinstance(result, kind):
         return result
     if any(isinstance(each, CasMismatch | VersionMismatch) for each in refusals(result)):

@@ -26,10 +26,10 @@ from shoal.parsing.arguments import check_count
 
 LOGGER = logging.getLogger("shoal.node")
 
-#: Seconds between two confirmations that a view has every acknowledged write.
+#: Seconds between two checks that a view includes every acknowledged write.
 CONFIRM_INTERVAL: Final = 1.0
 
-#: Seconds without a confirmation after which a view is no longer current.
+#: Seconds without a successful check after which a view's `is_current` becomes false.
 STALE_AFTER: Final = 5.0
 
 _T = TypeVar("_T")
@@ -42,7 +42,7 @@ class Follower:
         revision: The revision of the last change, or of the first load.
         changed: A latch that is set at the next change or when the watch stops. Each change creates
             a new latch.
-        stopped: A latch that ends the background task when it is set.
+        stopped: A latch that is set to stop the background task.
         has_failed: Whether the node stopped before `stopped` was set.
     """
 
@@ -127,7 +127,10 @@ class Follower:
                     await asyncio.sleep(CONFIRM_INTERVAL / 4)
 
     async def _follow(self, position: Position) -> Position | None:
-        """Apply changes until the next confirmation; return None if the watch is lagging."""
+        """Apply changes until the view is confirmed to be current, and return the new position.
+
+        Return None if the watch is lagging, so that the caller loads the keys again.
+        """
         store, started = self._store, boot_time()
         target = await store.revision()
         while True:
@@ -207,7 +210,7 @@ class Cache(Mapping[str, _T]):
         return follower
 
     def _next_change(self, after: int) -> Latch | None:
-        """Return the latch for the next change; None if there was a change since `after`."""
+        """Return the latch for the next change; None if the revision is already above `after`."""
         with self._guard:
             follower = self._refresh()
         # Read the latch first: a change increases the revision before it replaces the latch.

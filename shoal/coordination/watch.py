@@ -26,8 +26,8 @@ _State = TypeVar("_State")
 class Feed(PublicObject, Generic[_Item, _State]):
     """An asynchronous iterator that fetches its items on demand.
 
-    The iterator has no background task, so it needs no cleanup. A cancelled read loses no item. If
-    several tasks share the iterator, each item is delivered to only one task.
+    The iterator has no background task, so it needs no cleanup. Cancelling `anext` does not lose an
+    item. If several tasks share the iterator, each item is delivered to only one task.
     """
 
     def __init__(self, state: _State) -> None:
@@ -38,7 +38,7 @@ class Feed(PublicObject, Generic[_Item, _State]):
         self._fetches = 0
 
     async def _fetch(self, state: _State) -> tuple[Sequence[_Item], _State]:
-        """Return the next items and the state after them, without changing anything."""
+        """Return the next items and the state after them, without modifying the iterator."""
         raise NotImplementedError
 
     def __aiter__(self) -> Self:

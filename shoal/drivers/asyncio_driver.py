@@ -15,7 +15,8 @@ from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStrea
 from shoal.drivers.shared import CHUNK, LINGER, Machine, bind, local_address, seen_from
 
 #: The number of event-loop iterations needed to accept a connection and close it again. `close`
-#: waits for this many iterations, because the connection would stay open if the loop ended earlier.
+#: waits for this many iterations, because a connection that is just being accepted would stay open
+#: if the event loop stopped earlier.
 ACCEPTING = 4
 
 _M = TypeVar("_M", bound=Machine)
@@ -56,7 +57,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         host: str = "127.0.0.1",
         port: int = 0,
     ) -> Driver[_M]:
-        """Bind, build the state machine with `make(address, now)`, and run it.
+        """Bind the sockets, create the state machine with `make(address, now)`, and run it.
 
         Raises:
             OSError: The address can't be bound.
@@ -134,9 +135,10 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
     # --- outputs ------------------------------------------------------------------------------
 
     def pump(self) -> None:
-        """Handle all outputs and set the timer; `on_event` may use `call`.
+        """Handle all outputs, and set the timer. The `on_event` callback may use `call`.
 
-        Call this after inputs that did not go through `call`; one call covers a batch of inputs.
+        Call this method after inputs that did not go through `call`. One `pump` is enough for a
+        batch of inputs.
         """
         while (output := self.machine.poll()) is not None:
             match output:
@@ -172,7 +174,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             self._armed_for = at
 
     def _expire(self, at: float) -> None:
-        """Handle a timeout. `max` is needed because the loop may wake one clock tick early."""
+        """Call `handle_timeout` with a time of at least `at`; the loop may wake slightly early."""
         self._timer = self._armed_for = None
         self.machine.handle_timeout(max(at, self._loop.time()))
         self.pump()

@@ -61,7 +61,7 @@ class Groups:
     def machine(self, group: str) -> Raft:
         """Return a group's state machine, to pass it an input.
 
-        `frames` then fetches the group's outputs.
+        The next call of `frames` fetches the outputs that the input causes.
         """
         self._changed[group] = None
         return self._machines[group]
@@ -82,7 +82,10 @@ class Groups:
             self.machine(group).unreachable(peer, now)
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` is due, at a multiple of `grain`. Call `frames` first."""
+        """Return when `handle_timeout` is due, rounded up to a multiple of `grain`, or None.
+
+        The caller must call `frames` first, because that method records the groups' new timeouts.
+        """
         due = self._due
         while due and self._armed.get(due[0][1]) != due[0][0]:
             heappop(due)
@@ -102,7 +105,7 @@ class Groups:
                 self.machine(group).handle_timeout(now)
 
     def frames(self) -> dict[str, bytes]:
-        """Return one frame for each server that has messages.
+        """Return the pending messages as one encoded frame for each destination server.
 
         Other outputs are passed to `on_output`. The frames include any messages that result from
         those callbacks.

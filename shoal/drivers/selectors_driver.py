@@ -198,9 +198,9 @@ class Driver(Generic[_M]):
 
     @staticmethod
     def _transfer(stream: Stream) -> bytes | None:
-        """Finish connecting, write or read.
+        """Do one step on a ready socket: finish connecting, send unsent data, or read.
 
-        Return the bytes read, b"" at EOF, or None if there was no read.
+        Return the bytes that were read, b"" at EOF, or None if the step was not a read.
         """
         if stream.opening:
             if error := stream.connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 from memberlist import Address
 from shoal.net.sockets import tcp_socket
 
-#: The maximum number of bytes that are read from a socket before the state machine gets them.
+#: The maximum number of bytes in one read from a socket.
 CHUNK = 1 << 16
 
 #: Seconds that a closed stream may take to flush what was written to it.
@@ -28,16 +28,17 @@ RECEIVE_BUFFER = 1 << 21
 
 
 class Machine(Protocol):
-    """The interface that a driver requires of a membership state machine or combined state machine.
+    """The interface that a driver requires of a state machine, such as `Memberlist` or `SerfAgent`.
 
-    Outputs that are not effects are events, which the driver passes to `on_event`.
+    The driver executes the outputs `SendDatagram`, `OpenStream`, `SendStream` and `CloseStream`. It
+    passes every other output to `on_event`.
     """
 
     def poll(self) -> object | None:
-        """Pop the oldest output."""
+        """Remove and return the oldest output, or return None if there is none."""
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` is due."""
+        """Return when `handle_timeout` is due, or None if no timer is set."""
 
     def handle_timeout(self, now: float) -> None:
         """Handle all timeouts up to `now`."""

@@ -1,7 +1,7 @@
-"""Run a state machine on an owner thread, while other threads read sockets into its inbox.
+"""Runs a state machine on one thread (the owner), which socket threads feed through a queue.
 
-No lock is needed, because only the owner thread uses the state machine. The inbox is bounded, so
-the reader threads stop reading when the owner thread cannot keep up.
+No lock is needed, because only the owner thread uses the state machine. The queue (the inbox) is
+bounded, so the reader threads stop reading when the owner thread cannot keep up.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class Stream:
             self.unsent.put(None)
 
     def write_all(self, connection: socket.socket) -> None:
-        """Write until `finish`; after an error the remaining bytes are dropped."""
+        """Send queued data until `finish` is called. Data whose sending fails is dropped."""
         while (item := self.unsent.get()) is not None:
             with suppress(OSError):
                 connection.sendall(item[0])
@@ -64,7 +64,8 @@ class Stream:
     def read(self, connection: socket.socket) -> bytes:
         """Return the next bytes, or b"" at EOF or error.
 
-        Calling `join` applies backpressure to a peer that does not read its responses.
+        This method first waits until all queued data has been sent, which applies backpressure to a
+        peer that does not read its responses.
         """
         self.unsent.join()
         while True:
@@ -82,8 +83,8 @@ class Driver(Generic[_M]):
     Pass inputs with `call`, run queries with `ask`, and finish with `close`.
 
     Attributes:
-        machine: The state machine, which only the owner thread may use. Pass its methods to `call`,
-            and queries to `ask`.
+        machine: The state machine, which only the owner thread may use. From other threads, pass
+            its input methods to `call`, and read its state with `ask`.
         address: The address that UDP and TCP are bound to.
 
     Raises:

@@ -10,5 +10,5 @@
 | `deadlines` | timeouts that exclude the time in which their event loop was blocked |
 | `executor` | threads for single blocking calls |
 | `fork` | closes inherited file descriptors in a forked child |
-| `public` | hides former names from `help()` and editors |
+| `public` | keeps deprecated names working, but hides them from `help()` and editors |
 """

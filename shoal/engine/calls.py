@@ -41,7 +41,7 @@ class Answering(Protocol):
 
     Attributes:
         calls: The calls that have a running task.
-        answered: The mailboxes of the event loops to wake.
+        answered: The mailboxes that have received results, and whose event loops must be woken.
         is_over: Whether the engine has stopped accepting calls.
     """
 
@@ -74,8 +74,9 @@ class Call(ABC):
     def cancel(self) -> None:
         """Cancel the call at its next suspension point. This is called after `begin`.
 
-        The coroutine always runs its first step, as it would if it were awaited directly. A `close`
-        that is cancelled immediately has therefore still closed what it can.
+        The coroutine always runs up to its first suspension point, as it would if it were awaited
+        directly. For example, a `close` call that is cancelled immediately still closes everything
+        that it can close without waiting.
         """
         if self.task is not None:
             asyncio.get_running_loop().call_soon(self.task.cancel)

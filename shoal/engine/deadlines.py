@@ -1,7 +1,7 @@
 """Request timeouts that exclude the time during which the event loop was blocked.
 
-An application may block its own event loop for longer than a request's timeout. The response has
-then arrived, but the loop has not read the response. The clock therefore stops while the loop is
+An application may block its own event loop for longer than a request's timeout. The response may
+arrive during that time without being read. `DeadlineClock` therefore stops while the loop is
 blocked. Afterwards, no request times out before the loop has had time to read its sockets.
 """
 
@@ -44,7 +44,7 @@ class DeadlineClock:
         return now - self._held_up
 
     def limit(self, until: float) -> Limit:
-        """Return a context manager whose block raises `TimeoutError` at `until`."""
+        """Return a context manager that raises `TimeoutError` when `time()` reaches `until`."""
         return Limit(self, until)
 
     def call_later(self, seconds: float, function: Callable[[], None]) -> Timer:
@@ -72,7 +72,7 @@ class DeadlineClock:
         self._timer = loop.call_at(self._due, self._look)
 
     def _read_first(self, now: float) -> None:
-        """Exclude the time since the check was due, and postpone the check to allow reading."""
+        """Discount the blocked time, and delay the next check so the loop can read its sockets."""
         self._held_up += now - self._due
         self._is_reading = True
         self._look_at(now + READING)

@@ -59,7 +59,10 @@ class Latch:
 
     @asynccontextmanager
     async def interrupting(self) -> AsyncIterator[None]:
-        """Cancel the `async with` block when the latch is set, and continue after the block."""
+        """Return a context manager whose block is cancelled when the latch is set.
+
+        The cancellation raises no exception, and execution continues after the block.
+        """
         limit, is_active = asyncio.timeout(None), True
 
         def interrupt() -> None:

@@ -22,7 +22,8 @@ class Mailbox:
         self.loop = loop
         self.posts: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
         self._is_woken = False
-        #: Whether this loop is about to wake the engine.
+        #: Whether a callback that wakes the background I/O thread is already scheduled on this
+        #: loop.
         self.will_wake = False
 
     def post(self, function: Callable[..., object], *arguments: Any) -> None:

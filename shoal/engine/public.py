@@ -21,7 +21,7 @@ class _HidesAliases(ABCMeta):
 
 
 class PublicObject(ProcessBound, metaclass=_HidesAliases):
-    """Base class of the objects whose `dir()` is their documented API."""
+    """Base class of public objects. Their `dir()` omits the aliases from `add_aliases`."""
 
     def __dir__(self) -> Iterable[str]:
         return _without_aliases(type(self), super().__dir__())

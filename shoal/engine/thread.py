@@ -1,8 +1,8 @@
-"""The background I/O thread: one event loop for all members and nodes of a process.
+"""The background I/O thread (the engine): one event loop for all members and nodes of a process.
 
 An application that runs CPU-bound or blocking code blocks only its own event loop. Other loops and
-threads submit calls through a mailbox. The thread releases a lock while it waits for I/O, so that
-read-only calls can run directly in the calling thread.
+threads submit calls through a mailbox. The engine holds a lock except while it waits for I/O.
+Another thread can acquire that lock to pause the engine and read the state of a member directly.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class Selector(selectors.DefaultSelector):
 
     Attributes:
         is_waiting: Whether the loop is waiting or about to wait, and so must be woken.
-        is_back: Whether the loop has work to do and is reacquiring the lock.
+        is_back: Whether the loop has finished waiting and is reacquiring the lock.
     """
 
     def __init__(self, lock: threading.RLock, turn: Callable[[], bool]) -> None:
@@ -192,8 +192,8 @@ class ThreadEngine:
     def pause(self) -> bool:
         """Pause the engine until `resume`; return False immediately if it is busy.
 
-        The engine cannot starve, because this method fails while the engine is waiting for the
-        lock.
+        This method also returns False while the engine is waiting to reacquire the lock, so
+        repeated pauses cannot starve the engine.
         """
         may_try = not (self.is_forked or self._selector.is_back)
         return may_try and self._lock.acquire(blocking=False)
@@ -312,7 +312,7 @@ class ThreadEngine:
         self.is_over = True
 
     def _descriptors(self) -> Iterator[int]:
-        """In a forked child, yield all descriptors, and reject every later call."""
+        """In a forked child, yield the event loop's file descriptors, and set `is_forked`."""
         self.is_forked = True
         if self.is_over:
             return

@@ -72,7 +72,7 @@ EVENTS_MAX = 1024
 
 LOGGER = logging.getLogger("shoal.member")
 
-#: The members that are listening, and the process in which each was started.
+#: The members that are listening, each mapped to the ID of the process that started it.
 _listening: WeakKeyDictionary[MemberCore, int] = WeakKeyDictionary()
 
 
@@ -127,7 +127,7 @@ class MemberCore(Running):
 
     @property
     def has_ended(self) -> bool:
-        """Whether the member is not started or has stopped; if so, every call raises."""
+        """Whether the member is not started or has stopped, so that calls raise `NotRunning`."""
         return self._ended is not None
 
     @property
@@ -202,7 +202,7 @@ class MemberCore(Running):
         """An event that is set on the next change of any member, or when this member stops."""
         return self._changed
 
-    # --- the machine
+    # --- the state machine
 
     async def _resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
         """Return the seeds' IP addresses and any resolution errors; simulations override this."""
@@ -220,7 +220,7 @@ class MemberCore(Running):
         except (MemberlistError, SerfEventsError) as error:
             raise Refused(str(error)) from error
 
-    # --- life --------------------------------------------------------------------------------
+    # --- lifecycle ---------------------------------------------------------------------------
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -235,7 +235,7 @@ class MemberCore(Running):
         await (self.leave() if self.leaves_at_end else self.close())
 
     async def start(self) -> None:
-        """Listen, and try to join the cluster; return after the first attempt, even a failed one.
+        """Listen, and try to join the cluster; return after the first attempt, even if it fails.
 
         Raises:
             CannotStart: The address or the directory cannot be used, or the tags are too large.
@@ -309,7 +309,7 @@ class MemberCore(Running):
         )
 
     async def leave(self) -> None:
-        """Send the accepted events, announce the leave, then close; see `Member.leave`."""
+        """Send queued events, leave the cluster, and close; see `Member.leave`."""
         try:
             self._discovery.stop()
             if self._ended is None:
@@ -334,7 +334,10 @@ class MemberCore(Running):
         await self._halt()
 
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
-        """Stop all pending calls and streams with `reason`; if `wanted`, streams end normally."""
+        """Fail pending calls with `reason`, and end all event and response streams.
+
+        The streams end normally if `wanted` is true, and raise `reason` otherwise.
+        """
         self._is_start_aborted = wanted
         if self._ended is None:
             self._ended = reason
@@ -365,14 +368,14 @@ class MemberCore(Running):
     async def update_address(self, advertise: str | None = None) -> None:
         """Announce a new address, keeping the member list and events.
 
-        Serf and Consul agents accept a new address only from a member that has left. In a pool
-        with such agents, leave and start a new member instead.
+        Serf and Consul agents accept a new address only from a member that has left. If the cluster
+        includes such agents, leave and start a new member instead.
 
         Args:
             advertise: `HOST` or `HOST:PORT`; None for the host's current address.
 
         Raises:
-            Refused: The tags leave no room for a longer address.
+            Refused: The new address is longer, and no longer fits in the metadata with the tags.
         """
         self._discovery.update_address(advertise)
 
@@ -392,7 +395,8 @@ class MemberCore(Running):
             name: The event's name.
             payload: The event's data. The name and the payload together may have at most 512 bytes,
                 unless `limits` allows more.
-            coalesce: Whether a slow reader needs only the newest event of this name.
+            coalesce: Whether a newer event with the same name may replace this event before
+                delivery.
 
         Raises:
             Refused: The event is too large, or the member is leaving.
@@ -415,8 +419,8 @@ class MemberCore(Running):
     def events(self, *, limit: int = EVENTS_MAX) -> Events:
         """Return a stream of all future events, for `async for`; see `Events`.
 
-        The stream ends when this member has left. It raises `NameTaken` if this member loses its
-        name to another member.
+        The stream ends when this member has left. The stream raises `NameTaken` if this member
+        loses a name conflict with another member.
 
         Args:
             limit: The maximum number of buffered events. Beyond this limit, the oldest events are
@@ -461,8 +465,8 @@ class MemberCore(Running):
         """Respond to a query that `events` delivered. Each query allows one response.
 
         Raises:
-            Refused: The query has expired, has been answered or was received by another member, or
-                the response is too large.
+            Refused: The query has expired, this member has already responded, or a different member
+                received the query. Also raised if the response is too large.
         """
         if not isinstance(query, QueryReceived):
             raise TypeError(f"query must be a QueryReceived of `events`, not {query!r}")

@@ -56,8 +56,9 @@ class Discovery:
 
     Attributes:
         seeds: The addresses given as `join=`; hosts may be names.
-        advertised: The address that the program chose to announce; None for the host's address.
-        failure: Why the last search found no other member; "" if the search succeeded.
+        advertised: The address that the application chose to advertise; None to advertise the
+            host's address.
+        failure: The reason why the last search found no other member; "" if it found a member.
     """
 
     def __init__(
@@ -121,7 +122,7 @@ class Discovery:
             self.advertised = address  # this stops `_follow_host`
 
     async def _follow_host(self) -> None:
-        """Announce the host's new address when the host has lost the old one."""
+        """Advertise a new address whenever the host no longer has the advertised address."""
         while self.advertised is None and not self._member.has_ended:
             found = moved_to(self._member.address, self._bound)
             if found is not None:
@@ -156,15 +157,15 @@ class Discovery:
     async def _contact(
         self, seeds: Iterable[Address], *, remember: bool = True
     ) -> tuple[int, dict[str, str]]:
-        """Exchange state with every address of the seeds that does not belong to a live member.
+        """Exchange state with the seeds' addresses, except those of known live members.
 
         Args:
             seeds: Addresses; hosts may be names.
             remember: Whether the state machine retries the addresses that fail.
 
         Returns:
-            The number of addresses that now belong to cluster members, and the errors for the other
-            addresses.
+            The number of seed addresses that now belong to other live members, and the error
+            message for each address that failed.
         """
         member = self._member
         addresses, reasons = await member._resolve(seeds)
@@ -182,7 +183,8 @@ class Discovery:
     async def _search(self) -> None:
         """Contact the seeds periodically, because a name may resolve to other members later.
 
-        The state machine does not retry the addresses, which may belong to another cluster by then.
+        This task disables the state machine's own retries, because an address that failed may later
+        belong to another cluster.
         """
         member, pause, is_logged = self._member, SEARCH_PAUSE, False
         while True:

@@ -22,8 +22,8 @@ from shoal.drivers.shared import CHUNK
 from shoal.errors import Unreachable, describe_os_error
 from shoal.net.addresses import format_address
 
-#: The response size limits, which equal a member's defaults. They are repeated here because
-#: importing `Config` would take longer than the exchange.
+#: The response size limits, which equal the defaults of `memberlist.Config`. The values are
+#: repeated here because importing `Config` would take longer than the request itself.
 LIMITS: Final = StreamLimits(
     frame_size=20 << 20,
     decompressed_size=40 << 20,
@@ -75,7 +75,9 @@ class StateRequest:
 
 
 def members_in(answer: object, address: Address, key: bytes | None) -> tuple[Node, ...]:
-    """Return the members in a response; None means that the peer closed without responding.
+    """Return the members listed in a push/pull response.
+
+    `answer` is None if the peer closed the connection without responding.
 
     Raises:
         Unreachable: There is no valid response.
@@ -91,12 +93,12 @@ def members_in(answer: object, address: Address, key: bytes | None) -> tuple[Nod
 
 @contextmanager
 def explained(address: Address, key: bytes | None, patience: float) -> Iterator[None]:
-    """Convert every error of a request to a remote member into `Unreachable`.
+    """Convert timeouts, decoding errors and socket errors in the block into `Unreachable`.
 
     Args:
         address: The member's address.
         key: The cluster's key, if the cluster uses encryption.
-        patience: The timeout in seconds, after which the block raises `TimeoutError`.
+        patience: The request's timeout in seconds, used only in the error message.
     """
     try:
         yield
@@ -123,8 +125,8 @@ async def list_remote_members(
 ) -> tuple[Node, ...]:
     """Return all members known to the member at an address, including failed and departed ones.
 
-    The caller does not join, so the other members don't notice the request. This works with Serf,
-    Consul and plain memberlist.
+    The caller does not join, so the other members do not notice the request. The remote member may
+    be a Serf agent, a Consul agent or any other memberlist node.
 
     Args:
         address: The member's address.

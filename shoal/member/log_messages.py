@@ -1,7 +1,7 @@
 """A member's log lines, which go to the standard `logging` logger `shoal.member`.
 
-Lines that any host can cause are logged once for each host and reason, so that no host can fill
-the disk.
+A warning that a remote host can trigger is logged once for each host and reason, and repeats are
+logged at level `DEBUG`. A remote host therefore cannot fill the disk.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class MemberLogger(Journal):
 
     Args:
         name: The member's name.
-        logger: The log.
+        logger: The logger to write to.
     """
 
     def __init__(self, name: str, logger: logging.Logger) -> None:
@@ -96,7 +96,7 @@ class MemberLogger(Journal):
         self.log(logging.DEBUG if known else level, text)
 
     def narrate(self, event: object) -> None:  # noqa: C901, PLR0912 - a table
-        """Log an event, unless its type is not logged."""
+        """Log an output of the state machine, if there is a log message for its type."""
         match event:
             case MembersChanged(change, members):
                 for member in members:

@@ -45,23 +45,25 @@ class Member(PublicObject):
     Args:
         name: The member's name, which must be unique in the cluster.
         bind: `HOST:PORT` to listen on, for UDP and TCP; port 0 selects a free port.
-        advertise: The address at which others reach this member, if it is not `bind`. By default, a
-            member that listens on `0.0.0.0` announces the host's address, and announces the new
-            address after a change.
-        join: Members to contact, as `HOST`, `HOST:PORT` or the `address` of a member; this member
-            may be among them. Host names are resolved again for each attempt, and all their
-            addresses are used. Until another member responds, this member forms a single-member
-            cluster and keeps retrying.
+        advertise: The address at which other members reach this member, if it differs from `bind`.
+            By default, a member that listens on `0.0.0.0` advertises the host's address, and
+            updates the advertised address when the host's address changes.
+        join: The seed members to contact, each as `HOST`, `HOST:PORT` or the `address` of a member.
+            The list may include this member. Each attempt resolves a host name to all of its
+            addresses. Until a seed responds, this member forms a single-member cluster and keeps
+            retrying.
         tags: Names and values that describe this member to others, at most 512 bytes together.
-        key: The key that encrypts all traffic: 16, 24 or 32 bytes, or a base64 string from
-            `serf keygen`. All members need the same key.
-        directory: Where to save the members' addresses, to find the cluster after a restart.
-        profile: The timing preset: `lan`, `wan` or `local` (all members on one host); or a
-            configuration.
-        limits: Limits of events and queries; by default Serf's, scaled to the profile.
+        key: The key that encrypts all traffic: 16, 24 or 32 bytes, or their base64 encoding as
+            printed by `serf keygen`. All members need the same key.
+        directory: The directory in which the member saves its peers' addresses, so that it can
+            rejoin the cluster after a restart.
+        profile: The timing preset, which is `lan`, `wan` or `local` (all members on one host), or a
+            `memberlist.Config`.
+        limits: The limits on events and queries. The default is Serf's limits, with times scaled to
+            `profile`.
 
     Raises:
-        ValueError, TypeError: An argument is invalid; the message names the argument.
+        ValueError, TypeError: An argument is invalid. The message names the argument.
     """
 
     if TYPE_CHECKING:
@@ -99,7 +101,7 @@ class Member(PublicObject):
         """The name of this member."""
         return self._core.name
 
-    # --- life
+    # --- lifecycle
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -114,7 +116,7 @@ class Member(PublicObject):
         await self.stop()
 
     async def start(self) -> None:
-        """Listen, and try to join the cluster; return after the first attempt, even a failed one.
+        """Listen, and try to join the cluster; return after the first attempt, even if it fails.
 
         Raises:
             CannotStart: The address or the directory cannot be used, or the tags are too large.
@@ -128,18 +130,18 @@ class Member(PublicObject):
         self._was_started = True
 
     async def stop(self) -> None:
-        """Stop as on exit from a `with` block: call `leave`, or `close` for a server.
+        """Stop as at the end of a `with` block: `close` a server, or else `leave` the cluster.
 
-        A server keeps its membership, because it is expected to return.
+        A server remains a member of the cluster, because it is expected to restart.
         """
         await (self.leave() if self._core.leaves_at_end else self.close())
 
     async def leave(self) -> None:
-        """Finish sending the accepted events, announce the leave, then close.
+        """Finish sending queued events, announce that this member is leaving, and then close.
 
-        The other members report a member that closes without leaving as failed. A long burst of
-        events delays the leave. Cancelling this call, or calling `close`, discards the unsent
-        events.
+        If a member closes without leaving, the other members report it as failed. This call takes
+        longer if many events are queued. Cancelling this call, or calling `close`, discards the
+        unsent events.
         """
         await self._live(self._core.leave())
 
@@ -177,7 +179,11 @@ class Member(PublicObject):
         return function() if self._engine is None else self._engine.ask(function)
 
     def _open_stream(self, open_: Callable[[], _Stream], empty: Callable[[], _Stream]) -> _Stream:
-        """Open a stream. If the member has stopped, reading raises, because a read can yield."""
+        """Open a stream. If the member has stopped, return a stream that raises when read.
+
+        The error is deferred because a read can yield to the event loop, so a retry loop cannot
+        starve other tasks.
+        """
         try:
             return self._call(open_)
         except NotRunning as error:
@@ -190,8 +196,9 @@ class Member(PublicObject):
     def inspect(self, function: Callable[[Any], _T]) -> _T:
         """Call `function(core)` while the background thread is paused, and return its result.
 
-        Use this to read several attributes of `core.machine` consistently. The function must not
-        block or modify anything.
+        `core` is the `MemberCore` that runs on the background thread. Use this method to read
+        several attributes of `core.machine` consistently. The function must not block or modify
+        anything.
         """
         if self._engine is None:
             return function(self._core)
@@ -269,14 +276,14 @@ class Member(PublicObject):
     async def update_address(self, advertise: str | None = None) -> None:
         """Announce a new address, keeping the member list and events.
 
-        Serf and Consul agents accept a new address only from a member that has left. In a pool
-        with such agents, leave and start a new member instead.
+        Serf and Consul agents accept a new address only from a member that has left. If the cluster
+        includes such agents, leave and start a new member instead.
 
         Args:
             advertise: `HOST` or `HOST:PORT`; None for the host's current address.
 
         Raises:
-            Refused: The tags leave no room for a longer address.
+            Refused: The new address is longer, and no longer fits in the metadata with the tags.
         """
         await self._run(self._core.update_address(advertise))
 
@@ -287,7 +294,8 @@ class Member(PublicObject):
             name: The event's name.
             payload: The event's data. The name and the payload together may have at most 512 bytes,
                 unless `limits` allows more.
-            coalesce: Whether a slow reader needs only the newest event of this name.
+            coalesce: Whether a newer event with the same name may replace this event before
+                delivery.
 
         Raises:
             Refused: The event is too large, or the member is leaving.
@@ -298,16 +306,16 @@ class Member(PublicObject):
         """Respond to a query that `events` delivered. Each query allows one response.
 
         Raises:
-            Refused: The query has expired, has been answered or was received by another member, or
-                the response is too large.
+            Refused: The query has expired, this member has already responded, or a different member
+                received the query. Also raised if the response is too large.
         """
         await self._run(self._core.respond(query, payload))
 
     def events(self, *, limit: int = EVENTS_MAX) -> Events:
         """Return a stream of all future events, for `async for`; see `Events`.
 
-        The stream ends when this member has left. It raises `NameTaken` if this member loses its
-        name to another member.
+        The stream ends when this member has left. The stream raises `NameTaken` if this member
+        loses a name conflict with another member.
 
         Args:
             limit: The maximum number of buffered events. Beyond this limit, the oldest events are

@@ -15,7 +15,10 @@ _STATES = ("alive", "suspect", "failed", "leaving", "left")
 
 
 def member_metrics(machine: SerfAgent) -> Iterator[Family]:
-    """Yield metrics for the member's view of its cluster, and its counters since startup. O(n)."""
+    """Yield metrics for the member's view of its cluster, and its counters since startup.
+
+    The running time is linear in the number of members.
+    """
     membership, figures = machine.membership, machine.events.statistics()
     gossip, events = membership.stats, machine.events.stats
     states = Counter(Status(member.status).name.lower() for member in machine.events.members)

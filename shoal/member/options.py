@@ -76,7 +76,10 @@ def check_tags(tags: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def check_nodes(nodes: Iterable[str] | None) -> Iterable[str] | None:
-    """Return a query's node filter. An empty filter would select every member, and is rejected."""
+    """Validate and return a query's node filter.
+
+    An empty filter is rejected, because the protocol would treat it as selecting every member.
+    """
     if nodes is NO_FILTER or isinstance(nodes, str) or not isinstance(nodes, Iterable):
         return nodes  # No filter, or a wrong type that the state machine reports.
     if not (names := tuple(nodes)):
@@ -96,7 +99,7 @@ def read_directory(directory: str | PathLike[str] | None) -> Path | None:
 
 
 def check_limits(limits: serfevents.Config | None) -> None:
-    """Reject an object that is not a configuration."""
+    """Raise `TypeError` unless `limits` is a `serfevents.Config` or None."""
     if limits is not None and not isinstance(limits, serfevents.Config):
         raise TypeError(f"limits must be a serfevents.Config, not {type(limits).__name__}")
 
@@ -111,7 +114,7 @@ def check_port(argument: str, port: int) -> int:
 
 
 def check_timeout(seconds: float | None) -> None:
-    """Reject an object that is not a duration."""
+    """Raise `TypeError` unless `seconds` is a number or None."""
     if seconds is not None and (isinstance(seconds, bool) or not isinstance(seconds, (int, float))):
         raise TypeError(f"timeout must be a number of seconds, not {seconds!r}")
 
@@ -121,8 +124,8 @@ Profile: TypeAlias = Literal["lan", "local", "wan"]
 #: The Serf protocol versions: the lowest supported, the highest supported, and the version in use.
 SERF_VERSIONS = (2, 5, 5)
 
-#: The number of gossip rounds allowed for a leave to spread. Source: Serf waits 1 s, with rounds of
-#: 0.2 s.
+#: The number of gossip rounds that a leaving member waits for its leave message to spread. Source:
+#: Serf waits 1 s, with rounds of 0.2 s.
 LEAVE_ROUNDS = 5
 
 

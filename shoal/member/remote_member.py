@@ -29,7 +29,7 @@ class RemoteMember(NamedTuple):
 
 
 def decode_member(node: Node) -> RemoteMember:
-    """Return a node of `memberlist` with its tags, if it has any."""
+    """Convert a `memberlist` node to a `RemoteMember`; invalid tags are treated as empty."""
     try:
         tags = decode_tags(node.meta) if node.meta else {}
     except DecodeError:  # the application doesn't use Serf's tags

@@ -12,8 +12,9 @@ from serfevents import Member as Peer
 from shoal.engine.public import PublicObject
 from shoal.member.options import check_count
 
-#: The number of points per member on the ring. A member's share deviates from the mean by about 6
-#: %. All processes must agree on this number and on the hash function, so neither may change.
+#: The number of points per member on the ring. With this number, a member's share of the keys
+#: deviates from the mean by about 6%. All processes must agree on this number and on the hash
+#: function, so neither may change.
 POINTS: Final = 256
 
 
@@ -29,9 +30,10 @@ class _Layout(NamedTuple):
 class Ring(PublicObject):
     """Maps keys to live members; see `Member.ring`. This class is thread-safe.
 
-    When a member joins or leaves, only that member's keys move. Processes with the same member list
-    agree on every owner. Member lists differ for a while after a change, and during a partition, so
-    ownership does not provide mutual exclusion. Use a lock if you need mutual exclusion.
+    When a member joins or leaves, only the keys that this member gains or loses change their owner.
+    Processes with the same member list agree on every owner. Member lists differ for a while after
+    a change, and during a partition, so ownership does not provide mutual exclusion. Use a lock if
+    you need mutual exclusion.
     """
 
     def __init__(self, members: Callable[[], tuple[Peer, ...]], tags: Mapping[str, str]) -> None:

@@ -31,7 +31,7 @@ Seeds: TypeAlias = Iterable[str | Address] | Address
 
 
 def parse_seeds(seeds: Seeds) -> tuple[Address, ...]:
-    """Read seeds as `HOST` or `HOST:PORT`; a host may be a name.
+    """Parse seeds given as `HOST` or `HOST:PORT`, where `HOST` is a name or an IP address.
 
     Raises:
         TypeError: `seeds` is not a list of strings.
@@ -73,8 +73,9 @@ def due(
 
     A member that is alone contacts all seeds. In a larger cluster, only a random few members
     contact the seeds in each interval, because a thousand concurrent joins would flood a seed.
-    These members also skip the IP address of a failed member, because another cluster may now use
-    that address. The state machine probes that address by member name instead.
+    These members also skip a seed that is the IP address of a known member. If that member has
+    failed, another cluster may now use its address, so the state machine probes the address by
+    member name instead.
 
     Args:
         seeds: All seeds.

@@ -106,7 +106,7 @@ class Stream(ProcessBound, Generic[_T]):
         self._items.append(item)
 
     def end(self, error: NotRunning | None = None) -> None:
-        """End the stream after the buffered items, optionally with an error (internal)."""
+        """End the stream after the buffered items; readers then get `error`, if it is given."""
         with self._guard:
             if self._over:
                 return
@@ -141,7 +141,7 @@ class Events(Stream[Event]):
         return super()._next()
 
     def put(self, item: Event) -> None:
-        """Add an event, dropping the oldest if there is no room. Only the member calls this."""
+        """Add an event; if the buffer is full, drop the oldest. Only the member calls this."""
         super().put(item)
 
     def _add(self, item: Event) -> None:
@@ -155,9 +155,9 @@ class QueryResponses(Stream[QueryAnswered]):
     """The responses to one query, at most one per member. The stream can be read only once.
 
     Attributes:
-        outcome: How many members were queried and how many responded; `outcome.complete` is true if
-            all did. `outcome` is None until the query has finished, and stays None if the member is
-            closed before then.
+        outcome: The numbers of members that were queried and that responded. `outcome.complete` is
+            true if every queried member responded. `outcome` is None until the query has finished,
+            and stays None if this member is closed before then.
     """
 
     def __init__(self) -> None:

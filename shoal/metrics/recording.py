@@ -57,7 +57,10 @@ class Distribution:
         self._recent.append((self._clock(), value))
 
     def since(self, seconds: float = RECENT) -> list[float]:
-        """Return the values observed in the last `seconds`, sorted; at most the latest 1024."""
+        """Return the values observed in the last `seconds` seconds, in ascending order.
+
+        Only the latest `RECENT_MAX` values are considered.
+        """
         begin = self._clock() - seconds
         return sorted(value for at, value in tuple(self._recent) if at >= begin)
 
@@ -78,7 +81,10 @@ class Distribution:
         yield from self._totals(labels)
 
     def scaled(self, factor: float) -> Distribution:
-        """Return the distribution in another unit, for a summary."""
+        """Return a copy whose values are multiplied by `factor`, for example to change the unit.
+
+        The copy has no histogram buckets, so use it only for `summary`.
+        """
         other = Distribution((), self._clock)
         other.count, other.sum = self.count, self.sum * factor
         other._recent.extend((at, value * factor) for at, value in tuple(self._recent))
@@ -93,8 +99,8 @@ class Recorder:
     """A set of named counters and distributions.
 
     Args:
-        counters: The help text of each counter, by name. Counters are exported from the start with
-            value zero, because alerts compare them with earlier values.
+        counters: The help text of each counter, by name. Each counter is exported with the value 0
+            before its first increment, because alerts compare a counter with its earlier values.
         summaries: The help text of each summary, by name.
         clock: Returns the current time in seconds.
 

@@ -28,7 +28,9 @@ class Page(NamedTuple):
 async def serve(
     text: Callable[[], str], host: str, port: int, *, missing: Callable[[], str] | None = None
 ) -> asyncio.Server:
-    """Serve `GET /metrics`, and `GET /ready` for supervisors, until the server is closed.
+    """Serve `GET /metrics` until the returned server is closed.
+
+    If `missing` is given, also serve the readiness check `GET /ready`.
 
     Args:
         text: A function that returns the metrics, such as `node.metrics` or a custom function that
@@ -62,7 +64,7 @@ def metrics_at(
 
 
 async def serve_pages(page: Callable[[str], Page], host: str, port: int) -> asyncio.Server:
-    """Serve `GET` requests with the response that `page(path)` returns, until closed.
+    """Serve `GET` requests with `page(path)` until the returned server is closed.
 
     Raises:
         OSError: The port is in use, or the address is not local.

@@ -22,7 +22,7 @@ FILES_RESERVED: Final = 500
 
 
 class Evictor(Generic[ConnectionT]):
-    """Closes surplus connections, but only after the event loop has read what they sent.
+    """Closes surplus connections, but only after the event loop has read their pending data.
 
     In a burst, a connection that appears idle may have its request waiting in a socket buffer.
 

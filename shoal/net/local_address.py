@@ -19,7 +19,7 @@ def reachable(bound: Address, advertised: Address | None, towards: Iterable[str]
     Args:
         bound: The listening address.
         advertised: The address that the user specified, or None.
-        towards: IPs of other members, if any are known.
+        towards: The IP addresses of other members, if any are known.
     """
     host, port = advertised or bound
     if not ip_address(host).is_unspecified:
@@ -62,14 +62,14 @@ OUTSIDE = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
 def own_host(family: socket.AddressFamily, towards: Iterable[str] = ()) -> str:
     """Return the address at which peers can reach a socket bound to a wildcard address.
 
-    Virtual machines may share one address on their default route, and isolated networks have no
-    default route. The route to another member is therefore preferred, and any interface is the last
-    resort.
+    The source address of the route to another member is preferred, because virtual machines may all
+    have the same address on their default route, and isolated networks have no default route. The
+    default route is the second choice, and the address of any interface is the last resort.
 
     Args:
         family: The socket's address family. IPv6 falls back to IPv4 if the host has no IPv6
             address.
-        towards: IPs of other members.
+        towards: The IP addresses of other members.
 
     Returns:
         The address. This is the loopback address if the host has no other address.

@@ -91,13 +91,14 @@ class NodeCore(CoordinationAPI, MemberCore):
     Arguments and methods are the same as for `shoal.Node`.
 
     Attributes:
-        replica: The class of a server's state; a subclass may set its own.
+        replica: The class of the replicated state on a server. A subclass of `NodeCore` may
+            override it.
         object_service: The class that serves replicated objects.
         service: The class that serves the store; simulations replace it.
         log_writer: The class that writes to the disk.
         compact_every: Minimum number of entries between two snapshots; a subclass may override it.
-        mark: A tag that identifies members whose version supports encrypted connections; see
-            `TlsPolicy`.
+        mark: The name of a gossip tag that identifies members whose version supports encrypted
+            connections; see `TlsPolicy`.
         roster: The operator's decisions about which servers vote; set it before startup.
         majority_after: See `ServerOptions`.
     """
@@ -327,7 +328,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         return KeyCertificates(lambda: keyring.keys)
 
     def _others(self) -> Iterable[Peer]:
-        """Return the members of other clusters that may use the store; for subclasses."""
+        """Return the members of other clusters that may use the store. Subclasses override this."""
         return ()
 
     async def _relay(self, data: bytes) -> Answer:  # noqa: ARG002 - for subclasses
@@ -336,7 +337,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     @property
     def machine(self) -> NodeMachine:
-        """The state machine, for queries that this class has no method for."""
+        """The state machine, for reading state that this class does not expose."""
         return cast("NodeMachine", super().machine)
 
     def _pump(self) -> None:
@@ -410,7 +411,10 @@ class NodeCore(CoordinationAPI, MemberCore):
             self._returning = asyncio.create_task(self._return())
 
     async def _return(self) -> None:
-        """Restart once a full disk has free space. Until then, calls raise the disk error."""
+        """Restart the server once its full disk has free space again.
+
+        Until the restart, calls raise `NotRunning` with the disk error.
+        """
         reason = self._ended
         assert self._freeing is not None
         await asyncio.shield(self._freeing)  # `close` cancels this task, and then awaits `_freeing`
@@ -434,7 +438,7 @@ class NodeCore(CoordinationAPI, MemberCore):
                 return
 
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
-        """Fail all waiting calls with `reason`, and close the connections to other servers."""
+        """Fail all waiting calls with `reason`. Unless `wanted`, also halt the store server."""
         super()._end(reason, wanted=wanted)
         self._backend.end(f"the node has stopped: {reason}")
         if self._local_client is not None:

@@ -39,7 +39,7 @@ from shoal.node.wire.status import ClusterStatus
 
 __all__ = ["Node"]
 
-#: The reads that the local server can serve immediately.
+#: The kinds of read that the local server may be able to serve without waiting.
 _QUICK: Final = frozenset({RequestKind.READ, RequestKind.STALE})
 
 #: Seconds between the leader's sweeps for keys that dead clients have left behind.
@@ -58,8 +58,9 @@ class Node(Member, CoordinationAPI):
         directory: The directory for this node's replica of the store. A node with a directory is a
             server. A node without a directory is a client of the servers.
         expect: Number of servers needed to bootstrap a new cluster. Use the same value on every
-            server. The value must be more than half of the servers you start. By default a node
-            without `join` bootstraps alone, and a node with `join` waits until it is added.
+            server. The value must be more than half of the servers you start. By default, a server
+            without `join` bootstraps a single-server cluster, and a server with `join` waits to be
+            added to an existing cluster.
         store_port: The port that serves the store; 0 for a free port. Other nodes learn the port
             through gossip.
         timeout: Seconds after which a request to the store fails.
@@ -80,7 +81,8 @@ class Node(Member, CoordinationAPI):
         replicated: The classes of the replicated objects that this server runs, by object name.
 
     Attributes:
-        replica: The class of a server's state; a subclass of `Node` may set its own.
+        replica: The class of the replicated state on a server. A subclass of `Node` may override
+            it.
     """
 
     replica: type[Replica] = ObjectReplica
@@ -132,7 +134,7 @@ class Node(Member, CoordinationAPI):
 
     @property
     def machine(self) -> NodeMachine:
-        """The state machine, for queries that have no method here; see `inspect`.
+        """The state machine, for reading state that this class does not expose; see `inspect`.
 
         Raises:
             NotRunning: The node was not started, or has stopped.
@@ -143,8 +145,8 @@ class Node(Member, CoordinationAPI):
         """Return the cluster's `leader`, `voters` and `learners`, and whether it `has_quorum`.
 
         Args:
-            timeout: Seconds to wait for a quorum. The same timeout then applies to a server's
-                status response.
+            timeout: Seconds to wait for a quorum. The request for a server's status, which follows,
+                has a separate timeout of the same length.
         """
         return await self._run(self._backend.status(check_request_timeout(timeout)))
 
@@ -162,7 +164,8 @@ class Node(Member, CoordinationAPI):
 
         Raises:
             CannotStart: The address or the directory can't be used, or the tags are too large.
-            NotRunning: The node stopped while starting: `NameTaken`, or its disk failed.
+            NotRunning: The node stopped during startup, because its name is in use (`NameTaken`) or
+                its disk failed.
         """
         await super().start()
         assert self._engine is not None
@@ -181,8 +184,9 @@ class _NodeStore(ShoalStore):
     """Sends a request by the route that needs the fewest switches between threads.
 
     Attributes:
-        own_client: A client on the event loop that started the node; None on a server. Other event
-            loops get no client, because they may end without closing the client's connections.
+        own_client: The mailbox of the event loop that started the node, and a store client that
+            runs on that loop; None on a server. Other event loops have no client of their own,
+            because such a loop may stop without closing the client's connections.
     """
 
     def __init__(self, node: Node) -> None:

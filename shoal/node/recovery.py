@@ -117,9 +117,10 @@ def _using(directory: Path) -> Iterator[Path]:
 
 
 def _read(files: Files, path: Path) -> tuple[LogSummary, Stored]:
-    """Read a store.
+    """Return the summary and the contents of a store directory.
 
-    If the store is still empty and replaced a damaged store, read the damaged store instead.
+    If the directory's log is empty and the directory has replaced a damaged directory, read the
+    damaged directory instead.
     """
     summary, stored = _summarise(files, path)
     if not summary.index and (earlier := damaged_directories(path)):
@@ -151,7 +152,7 @@ def _summarise(files: Files, path: Path) -> tuple[LogSummary, Stored]:
 
 
 def _salvage(files: Files, damage: WalDamaged) -> Stored:
-    """Return the readable part of a log, or else a snapshot whose log is lost."""
+    """Return the readable part of a damaged log, or the oldest snapshot file if there is none."""
     stored, snapshots = salvage(files), snapshot_names(files.names())
     if stored.entries or stored.snapshot or not snapshots or isinstance(damage, SnapshotMissing):
         return stored

@@ -5,18 +5,19 @@ from __future__ import annotations
 import time
 from typing import Final
 
-#: The amount to add if the clock is not above the known number. The amount exceeds a year of
-#: revisions at 30,000 writes per second.
+#: The amount that is added to a known revision if the clock, in microseconds, is not above that
+#: revision. The amount exceeds a year of revisions at 30,000 writes per second.
 MARGIN: Final = 1 << 40
 
 
 def above_lost_numbers(known: int) -> int:
-    """Return a number above any that a lost cluster issued, given one `known` issued number.
+    """Return a number above every revision or index that a lost cluster may have issued.
 
-    The result is normally the wall-clock time in microseconds. A fixed step would give the same
+    `known` is the highest number that the lost cluster is known to have issued. The result is
+    normally the wall-clock time in microseconds. Adding a fixed amount instead would issue the same
     numbers twice if one backup were restored twice. No cluster issues a million numbers per second,
-    so a counter never overtakes the clock. The result is below 2**53, so JSON parsers keep it
-    exact.
+    so a revision never overtakes the clock. The result is below 2**53, so JSON parsers represent it
+    exactly.
     """
     clock = max(time.time_ns() // 1000, MARGIN)
     return clock if clock > known else known + MARGIN

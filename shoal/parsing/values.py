@@ -59,7 +59,7 @@ def read_text(value: object) -> str:
 
 
 def read_word(value: object) -> str:
-    """Read a keyword, ignoring case."""
+    """Read a string, and convert it to lower case."""
     return read_text(value).lower()
 
 
@@ -128,7 +128,7 @@ def read_seconds(value: object) -> float:
 
 
 def typed(value: object, kind: type[_T], name: str = "") -> _T:
-    """Return a value after checking its type. The error message begins with `name`."""
+    """Return `value` if it is a `kind`; otherwise raise a `TypeError` that mentions `name`."""
     if isinstance(value, kind):
         return value
     shown = json.dumps(value)[:80]
@@ -138,9 +138,10 @@ def typed(value: object, kind: type[_T], name: str = "") -> _T:
 
 
 def merge(into: dict[str, Any], given: Mapping[str, Any]) -> None:
-    """Merge settings into earlier settings.
+    """Merge the settings `given` into the earlier settings `into`.
 
-    Lists and objects are combined, and other values are replaced.
+    Tuples are concatenated, dictionaries are merged, and any other value replaces the earlier
+    value.
     """
     for name, value in given.items():
         if isinstance(value, tuple):

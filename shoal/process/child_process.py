@@ -1,7 +1,8 @@
 """Runs a child command, and terminates its whole process group on cancellation.
 
-A command is often a script whose children do the work. All signals therefore go to the process
-group, and no process of the group remains afterwards.
+A command is often a script whose children do the work. All signals are therefore sent to the
+command's process group. When the command exits, the remaining processes of the group are
+terminated.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from contextlib import contextmanager, suppress
 from shoal.errors import describe_os_error
 from shoal.process.exit_codes import SIGNALLED
 
-#: Seconds that a command has to exit before it is killed.
+#: Seconds that a command has to exit after SIGTERM or SIGINT, before it receives SIGKILL.
 GRACE = 5.0
 
 #: A shell's exit codes for a command that does not exist and for a command that cannot be executed.
@@ -27,8 +28,8 @@ NOT_FOUND, NOT_EXECUTABLE = 127, 126
 #: SIGKILL.
 _PAUSE, _REMOVAL = 0.02, 2.0
 
-#: Signals that are followed by SIGKILL if the command keeps running. The signals in `_PASSED` are
-#: only forwarded.
+#: Signals that are forwarded to the command, and followed by SIGKILL if the command is still
+#: running after `GRACE` seconds. The signals in `_PASSED` are only forwarded.
 _STOPPING = ("SIGINT", "SIGTERM")
 _PASSED = ("SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGWINCH")
 
@@ -121,7 +122,8 @@ def _without_pauses() -> Iterator[int | None]:
 
     Yield None instead if this process is not in the foreground of a terminal.
 
-    A command that is suspended while it loses its lock would resume as if it still held the lock.
+    Ctrl-Z is ignored because a command that loses its lock while it is suspended would resume as if
+    it still held the lock.
     """
     try:
         terminal = sys.stdin.fileno()

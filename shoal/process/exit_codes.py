@@ -19,12 +19,13 @@ INTERRUPTED, UNREAD = SIGNALLED + 2, SIGNALLED + 13
 def run_and_report(command: Callable[[], int], program: str) -> int:
     """Run a command and return its exit code, including after an error or a signal.
 
-    Ctrl-C returns 130 and a closed pipe (`| head`) returns 141, both without a message. A cluster
-    error or system error returns 1, with a one-line message.
+    The exit code is 130 after Ctrl-C and 141 after a write to a closed pipe (`| head`), and no
+    message is printed. After a `ShoalError` or an `OSError`, the exit code is 1 and a one-line
+    message is printed.
 
     Args:
         command: Runs the command, and returns its exit code.
-        program: The name for messages.
+        program: The program name with which error messages begin.
     """
     _open_missing()
     if hasattr(sys.stdout, "reconfigure"):  # the terminal's encoding may lack some characters
@@ -62,7 +63,7 @@ def _open_missing() -> None:
 
 
 def _code(command: Callable[[], int]) -> int:
-    """Run a command and return its exit code, even if it raises `SystemExit` like `argparse`."""
+    """Run a command and return its exit code, which may come from a `SystemExit`."""
     try:
         return command()
     except SystemExit as end:

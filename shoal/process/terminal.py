@@ -46,9 +46,10 @@ def columns() -> int:
 
 
 def say(line: str) -> None:
-    """Print and flush a line; if the pipe is closed, terminate the process with SIGTERM.
+    """Print and flush a line; if standard output is a closed pipe, raise SIGTERM in this process.
 
-    This function is for long-running programs, whose printing code cannot return an exit code.
+    Use this function in long-running programs, where the code that prints cannot return an exit
+    code.
     """
     try:
         print(line, flush=True)
@@ -76,8 +77,8 @@ def width(text: str) -> int:
 def table(heads: Sequence[str], rows: Sequence[Sequence[object]], room: int | None = None) -> str:
     """Return a table with column headings, with numbers aligned to the right.
 
-    If the table is wider than `room`, it is transposed. If it is still too wide, the widest columns
-    are wrapped instead.
+    If the table is wider than `room` terminal columns, it is transposed. If the transposed table
+    would also be too wide, the widest columns of the original table are wrapped instead.
 
     >>> print(table(("name", "age"), [("ann", 7), ("bo", 41)]))
     name  age
@@ -155,7 +156,7 @@ class Progress:
         self._written = 0
 
     def tell(self, state: str) -> None:
-        """Print the state, unless a state was printed recently."""
+        """Print `state`, unless the operation has just begun or a state was printed recently."""
         now = time.monotonic()
         if now < self._next:
             return

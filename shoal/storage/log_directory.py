@@ -5,8 +5,8 @@ decides which files are written, synced and deleted, and is tested on a simulate
 unsynced data. All calls block, so run them in a separate thread.
 
     00000001.wal ...                  segments of the log
-    00000000000000000042.snapshot     the data of a snapshot, by the number of its record
-    watermark                         how far the log is known to be durable
+    00000000000000000042.snapshot     snapshot data, named after the number of its log record
+    watermark                         records how much of the log is known to be durable
     lock                              held while a process uses the directory
 """
 
@@ -31,8 +31,9 @@ __all__ = [
     "LogDirectory",
 ]
 
-#: Number of syncs after which a file is preallocated with zeros that later writes overwrite. The
-#: file system then need not persist a new size or new blocks, which dominates the time of a sync.
+#: The number of syncs of a file after which space in the file is preallocated with zeros. Later
+#: writes overwrite the zeros, so a sync need not persist a new file size or new blocks, which would
+#: otherwise take most of its time.
 SYNCS_BEFORE_ROOM: Final = 8
 
 #: Bytes to preallocate.
@@ -51,7 +52,8 @@ class LogDirectory(WalStorage):
     Args:
         path: A directory dedicated to the log; created if it doesn't exist.
         segment_bytes: The size at which a new segment begins.
-        trailing: The number of entries before a snapshot that are retained.
+        trailing: The number of entries that are retained in the log although a snapshot covers
+            them.
 
     Raises:
         DirectoryInUse: Another process uses the directory.
@@ -83,9 +85,9 @@ class LogDirectory(WalStorage):
 
     @property
     def files(self) -> Directory:
-        """The directory, for the server's other files.
+        """The `Directory`, through which the server can store other files next to the log.
 
-        Use it only on the thread that writes the log.
+        Use the `Directory` only on the thread that writes the log.
         """
         return self._directory
 

@@ -11,7 +11,7 @@
             print(hold.fencing)
 
 The methods are the same as in the asyncio classes, without `await`. Any thread may call them,
-including under gevent. `timeout` limits the calls that block.
+including under gevent. Use `shoal.sync.timeout` to limit how long a call blocks.
 """
 
 from shoal.sync.blocking import timeout

@@ -17,7 +17,8 @@ from shoal.errors import NotRunning
 
 __all__ = ["BlockingWrapper", "Items", "timeout"]
 
-#: Seconds that a failed daemon thread waits for the program to exit after a `with` block has ended.
+#: Seconds that a daemon thread waits before it raises an error caused by the end of a `with` block.
+#: The program may exit during the wait, in which case no traceback is printed.
 EXIT_TIME = 0.5
 
 _T = TypeVar("_T")
@@ -99,7 +100,7 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         atexit.register(self._stop_at_exit)
 
     def stop(self) -> None:
-        """Stop as at the end of a `with` block: call `close` on a server, and `leave` otherwise.
+        """Stop as at the end of a `with` block: `close` a server, or else `leave` the cluster.
 
         A server remains a member of the cluster, because it is expected to restart.
         """
@@ -155,7 +156,7 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
             raise
 
     def _clean_up(self, work: Coroutine[Any, Any, None]) -> bool:
-        """Run a coroutine without a time limit; return False if the object has stopped."""
+        """Run a coroutine, ignoring `timeout` blocks; return False if the object has stopped."""
         engine = self._engine
         if engine is None:
             work.close()

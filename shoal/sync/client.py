@@ -14,7 +14,7 @@ from shoal.sync.store import StoreMethods
 
 _T = TypeVar("_T")
 
-#: The methods that await only the backend's `read` or `write`.
+#: The code objects of the client methods that await only the backend's `read` or `write`.
 _REQUESTS = frozenset(
     getattr(client.Client, name).__code__ for name in ("get", "put", "delete", "transact")
 )

@@ -1,4 +1,4 @@
-"""Locks and semaphores for threads. A block is not interrupted when its hold is lost."""
+"""Locks and semaphores for threads. A `with` block is not interrupted when its hold is lost."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ class Lock(Acquirable[Hold]):
     """A distributed lock: see `Node.lock`. It is reusable, and threads may share it.
 
     `is_held`, `fencing`, `wait_lost` and `release` refer to the calling thread's own hold. If the
-    thread has no hold, they refer to the oldest hold of this object.
+    thread has no hold, they refer to the oldest active hold that was acquired through this object.
     """
 
     def __init__(self, wrapper: BlockingWrapper[Any], original: lock.Lock) -> None:
@@ -119,7 +119,8 @@ class Lock(Acquirable[Hold]):
         The caller is not interrupted if the hold is lost. Check `is_held`, or use `wait_lost`.
 
         Args:
-            timeout: Seconds to wait; 0 for one attempt. By default, the timeout of the lock.
+            timeout: Seconds to wait; 0 for a single attempt. The default is the `timeout` with
+                which the lock was created.
         """
         timeout = self._resource.timeout if timeout is None else check_timeout(timeout)
         return self._acquire(self._resource.request(threading.get_ident(), is_block=False), timeout)

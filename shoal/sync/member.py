@@ -27,7 +27,7 @@ _Original = TypeVar("_Original", bound=member.Member)
 
 
 class Responses(Items[QueryAnswered]):
-    """The responses to one query, for a `for` loop. They can be read once."""
+    """The responses to one query, for a `for` loop. The responses can be iterated only once."""
 
     def __init__(self, wrapper: BlockingWrapper[Any], responses: QueryResponses) -> None:
         super().__init__(wrapper, responses)
@@ -76,11 +76,11 @@ class MemberMethods(BlockingWrapper[_Original]):
         return self._call(lambda: self._original.known)
 
     def leave(self) -> None:
-        """Finish sending the accepted events, announce the leave, then close.
+        """Finish sending queued events, announce that this member is leaving, and then close.
 
-        The other members report a member that closes without leaving as failed. A long burst of
-        events delays the leave. Cancelling this call, or calling `close`, discards the unsent
-        events.
+        If a member closes without leaving, the other members report it as failed. This call takes
+        longer if many events are queued. Cancelling this call, or calling `close`, discards the
+        unsent events.
         """
         self._finish(self._original.leave)
 
@@ -91,8 +91,9 @@ class MemberMethods(BlockingWrapper[_Original]):
     def inspect(self, function: Callable[[Any], _T]) -> _T:
         """Call `function(core)` while the background thread is paused, and return its result.
 
-        Use this to read several attributes of `core.machine` consistently. The function must not
-        block or modify anything.
+        `core` is the `MemberCore` that runs on the background thread. Use this method to read
+        several attributes of `core.machine` consistently. The function must not block or modify
+        anything.
         """
         return self._call(lambda: self._original.inspect(function))
 
@@ -141,14 +142,14 @@ class MemberMethods(BlockingWrapper[_Original]):
     def update_address(self, advertise: str | None = None) -> None:
         """Announce a new address, keeping the member list and events.
 
-        Serf and Consul agents accept a new address only from a member that has left. In a pool
-        with such agents, leave and start a new member instead.
+        Serf and Consul agents accept a new address only from a member that has left. If the cluster
+        includes such agents, leave and start a new member instead.
 
         Args:
             advertise: `HOST` or `HOST:PORT`; None for the host's current address.
 
         Raises:
-            Refused: The tags leave no room for a longer address.
+            Refused: The new address is longer, and no longer fits in the metadata with the tags.
         """
         self._run(self._original.update_address(advertise))
 
@@ -159,7 +160,8 @@ class MemberMethods(BlockingWrapper[_Original]):
             name: The event's name.
             payload: The event's data. The name and the payload together may have at most 512 bytes,
                 unless `limits` allows more.
-            coalesce: Whether a slow reader needs only the newest event of this name.
+            coalesce: Whether a newer event with the same name may replace this event before
+                delivery.
 
         Raises:
             Refused: The event is too large, or the member is leaving.
@@ -170,20 +172,20 @@ class MemberMethods(BlockingWrapper[_Original]):
         """Respond to a query that `events` delivered. Each query allows one response.
 
         Raises:
-            Refused: The query has expired, has been answered or was received by another member, or
-                the response is too large.
+            Refused: The query has expired, this member has already responded, or a different member
+                received the query. Also raised if the response is too large.
         """
         self._run(self._original.respond(query, payload))
 
     def events(self, *, limit: int = EVENTS_MAX) -> Items[Event]:
         """Return an iterator over all future events; see `Events`.
 
-        The stream ends when this member has left. It raises `NameTaken` if this member loses its
-        name to another member.
+        The stream ends when this member has left. The stream raises `NameTaken` if this member
+        loses a name conflict with another member.
 
         Args:
-            limit: The maximum number of buffered events. Beyond it the oldest are dropped, and the
-                reader gets `EventsLost`.
+            limit: The maximum number of buffered events. Beyond this limit, the oldest events are
+                dropped, and the reader receives `EventsLost`.
         """
         return Items(self, self._call(lambda: self._original.events(limit=limit)))
 
@@ -232,23 +234,27 @@ class Member(MemberMethods[member.Member]):
     """A member for programs without asyncio, with the methods of `shoal.Member`.
 
     Args:
-        name: Unique in the cluster.
+        name: The member's name, which must be unique in the cluster.
         bind: `HOST:PORT` to listen on, for UDP and TCP; port 0 selects a free port.
-        advertise: The address at which others reach this member, if it is not `bind`. By default a
-            member that listens on `0.0.0.0` announces the host's address, and follows its changes.
-        join: Members to contact, as `HOST`, `HOST:PORT` or the `address` of a member; this member
-            may be among them. Names are resolved repeatedly, to all their addresses. Until a member
-            responds, this one is a cluster of one and keeps trying.
+        advertise: The address at which other members reach this member, if it differs from `bind`.
+            By default, a member that listens on `0.0.0.0` advertises the host's address, and
+            updates the advertised address when the host's address changes.
+        join: The seed members to contact, each as `HOST`, `HOST:PORT` or the `address` of a member.
+            The list may include this member. Each attempt resolves a host name to all of its
+            addresses. Until a seed responds, this member forms a single-member cluster and keeps
+            retrying.
         tags: Names and values that describe this member to others, at most 512 bytes together.
-        key: Encrypts all traffic: 16, 24 or 32 bytes, or their base64 as `serf keygen` prints it.
-            All members need the same key.
-        directory: Where to save the members' addresses, to find the cluster after a restart.
-        profile: The timing preset: `lan`, `wan` or `local` (all members on one host); or a
-            configuration.
-        limits: Limits of events and queries; by default Serf's, scaled to the profile.
+        key: The key that encrypts all traffic: 16, 24 or 32 bytes, or their base64 encoding as
+            printed by `serf keygen`. All members need the same key.
+        directory: The directory in which the member saves its peers' addresses, so that it can
+            rejoin the cluster after a restart.
+        profile: The timing preset, which is `lan`, `wan` or `local` (all members on one host), or a
+            `memberlist.Config`.
+        limits: The limits on events and queries. The default is Serf's limits, with times scaled to
+            `profile`.
 
     Raises:
-        ValueError, TypeError: An argument is invalid; the message names it.
+        ValueError, TypeError: An argument is invalid. The message names the argument.
     """
 
     def __init__(

@@ -36,8 +36,9 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         directory: The directory for this node's replica of the store. A node with a directory is a
             server. A node without a directory is a client of the servers.
         expect: Number of servers needed to bootstrap a new cluster. Use the same value on every
-            server. The value must be more than half of the servers you start. By default a node
-            without `join` bootstraps alone, and a node with `join` waits until it is added.
+            server. The value must be more than half of the servers you start. By default, a server
+            without `join` bootstraps a single-server cluster, and a server with `join` waits to be
+            added to an existing cluster.
         store_port: The port that serves the store; 0 for a free port. Other nodes learn the port
             through gossip.
         timeout: Seconds after which a request to the store fails.
@@ -102,7 +103,7 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
 
     @property
     def machine(self) -> NodeMachine:
-        """The state machine, for queries that have no method here; see `inspect`.
+        """The state machine, for reading state that this class does not expose; see `inspect`.
 
         Raises:
             NotRunning: The node was not started, or has stopped.
@@ -122,7 +123,7 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         """Return the cluster's `leader`, `voters` and `learners`, and whether it `has_quorum`.
 
         Args:
-            timeout: Seconds to wait for a quorum. The same timeout then applies to a server's
-                status response.
+            timeout: Seconds to wait for a quorum. The request for a server's status, which follows,
+                has a separate timeout of the same length.
         """
         return self._run(self._original.status(timeout=timeout))

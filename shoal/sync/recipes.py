@@ -67,7 +67,10 @@ class Election(_Blocking[election.Election]):
         return Lock(self._wrapper, self._original.lead(value, timeout=timeout))
 
     def leader(self) -> Leader | None:
-        """Return the current leader, or None. A dead leader is reported for up to its `ttl`."""
+        """Return the current leader, or None if there is no leader.
+
+        A leader that has died is still returned for up to `ttl` seconds.
+        """
         return self._wrapper._run(self._original.leader())
 
     def observe(self) -> Items[Leader | None]:

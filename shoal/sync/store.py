@@ -97,11 +97,12 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Args:
             operations: Operations from `shoal.txn`, or commands of `kvstore`.
-            when: Conditions from `shoal.txn`. `operations` run if all of them hold.
+            when: Conditions from `shoal.txn`. `operations` run only if every condition is true.
             otherwise: The operations to run if a condition fails.
 
         Returns:
-            A result that is true if the conditions held. `results` has one item for each operation.
+            A result that is truthy if every condition was true. Its `results` attribute has one
+            item for each operation that ran.
 
         Raises:
             Conflict: The `if_revision` of an operation is not the key's revision.
@@ -119,7 +120,8 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Args:
             key: The key.
-            after: Return only changes after this revision, such as `revision` of an earlier watch.
+            after: Yield only the changes after this revision, without the current value. To resume
+                an earlier watch, pass that watch's `revision`.
         """
         return Watch(self, self._original.watch(key, after=after))
 
@@ -240,7 +242,8 @@ class StoreMethods(BlockingWrapper[_Original]):
         """Return a work queue that delivers each job at least once, with `put` and `take`.
 
         Args:
-            name: The name of the queue. It uses the keys under `NAME/jobs/` and `NAME/claims/`.
+            name: The name of the queue. The queue uses the keys under `NAME/jobs/` and
+                `NAME/claims/`.
             ttl: Seconds after which the job of a dead worker is available again; at least 1.
         """
         return Queue(self, self._original.queue(name, ttl=ttl))

@@ -1,9 +1,9 @@
 """Sends the requests of concurrent callers to the servers, and retries until they respond.
 
-The client owns the session. A caller notices a leader change only as a delay. Retries are safe,
-because a command's serial number in the session prevents a second execution, and reads have no side
-effects. If a caller is cancelled, its command is either applied before any later command of this
-node, or never applied.
+The client owns a Raft client session. A caller notices a leader change only as a delay. Retries are
+safe, because a command's serial number in the session prevents a second execution, and reads have
+no side effects. If a caller is cancelled, its command is either applied before any later command of
+this node, or never applied.
 
 Source: Raft dissertation 6.3 (sessions).
 """
@@ -76,7 +76,8 @@ class StoreClient:
         timeout: The default request timeout, in seconds.
         clock: The clock for request deadlines.
         repeated: Number of retries so far.
-        why_alone: Returns why no other member was found; "" if that is unknown.
+        why_alone: A function that returns the reason why no other member was found, or "" if the
+            reason is unknown.
     """
 
     def __init__(
@@ -150,11 +151,13 @@ class StoreClient:
         Args:
             request: The request, which has passed `check_size`.
             on_done: Called with the response if the first attempt succeeds.
-            on_retry: Otherwise called with a coroutine that continues like `write`.
+            on_retry: Called if the first attempt fails, with a coroutine that completes the write
+                as `write` would.
 
         Returns:
-            A function that abandons the write. The caller must also call the function when a retry
-            has finished. None if nothing was sent, in which case the caller must use `write`.
+            A function that abandons the write. The caller must also call that function after the
+            coroutine passed to `on_retry` has finished. If nothing was sent, the result is None,
+            and the caller must use `write` instead.
         """
         session, server = self._session, self._leader_tracker.leader
         connection = self._connections.find_open(server, self._servers().get(server))
@@ -204,7 +207,8 @@ class StoreClient:
     def _release(self, session: Session, serial: int) -> None:
         """Free a command's serial number.
 
-        The next command then prevents a late execution of the freed command.
+        Once the session's next command is applied, a delayed copy of the freed command can no
+        longer be executed.
         """
         session.answered(serial)
         self._room.set()
@@ -224,14 +228,14 @@ class StoreClient:
             session: The command's session.
             serial: The command's serial number in the session.
             entry: The command, as encoded by the session.
-            until: The deadline. Failures raise the same exceptions as in `write`.
+            until: The deadline on `clock`. Once it has passed, `OutcomeUnknown` is raised.
         """
         return data_of(await self._write_entry(session, serial, entry, until, was_lost=True))
 
     async def _write_entry(
         self, session: Session, serial: int, entry: bytes, until: float, *, was_lost: bool = False
     ) -> Answer:
-        """Return the response to a command; `Gone` only if the command was not applied."""
+        """Send a command and return the response, which is `Gone` only if it was not applied."""
         try:
             answer, is_lost = await self._send(RequestKind.WRITE, entry, until)
         except NoAnswer as error:
@@ -295,7 +299,7 @@ class StoreClient:
         return answer
 
     async def read_from(self, server: str, request: bytes) -> Answer:
-        """Send one server a stale read, once.
+        """Send a stale read to the given server, without retrying.
 
         Raises:
             ConnectionError: The server did not respond.
@@ -309,7 +313,7 @@ class StoreClient:
             raise StoreRefused(text)
 
     async def close(self, why: str = "the node has left") -> None:
-        """Close all connections, and also the session if the leader responds promptly."""
+        """Try for up to 0.5 seconds to close the session, and then close all connections."""
         session, self._session = self._session, None
         if session is not None and self._leader_tracker.leader and not self._over:
             request = encode_session_request(Close(session.id))
@@ -380,7 +384,7 @@ class StoreClient:
         raise NoAnswer(self._over or self._explained(why), sent=was_lost or bool(server))
 
     def _explained(self, why: str) -> str:
-        """Return the reason for a request's last failure, with any cause that gossip reveals."""
+        """Return the failure reason `why`, with any cause that the gossip state reveals."""
         live = [known.server for known in self._servers().values() if known.is_alive]
         if not live:
             return f"{why} ({cause})" if (cause := self.why_alone()) else why

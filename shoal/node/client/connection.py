@@ -20,8 +20,8 @@ from shoal.node.wire.messages import RequestKind, decode_part, decode_reply, enc
 from shoal.node.wire.responses import Answer, Done
 from shoal.node.wire.tls import TlsStream
 
-#: Seconds of silence after which a server with pending requests is sent a `PING`. After twice this
-#: time, the connection is closed.
+#: Seconds without any data from a server, while requests are pending, after which the client sends
+#: a `PING`. After twice this time, the client closes the connection.
 SILENCE: Final = 0.75
 
 #: Maximum size of a response in bytes, including all its parts.
@@ -42,7 +42,7 @@ class ClientConnection(FramedConnection):
         greeting: The encoded handshake frame.
         address: The server's address.
         on_closed: Called when the connection has ended.
-        session: Encrypts the connection; None for plaintext.
+        session: The TLS stream that encrypts the connection; None for plaintext.
         clock: Measures timeouts, excluding time during which the event loop was blocked.
 
     Attributes:
@@ -155,7 +155,7 @@ class ClientConnection(FramedConnection):
         self.begin()
 
     def ready(self) -> None:
-        """Send the handshake frame and release the waiting requests."""
+        """Send the handshake frame, and unblock the requests that wait for the connection."""
         self.write(self._greeting)
         if not self._is_open.done():
             self._is_open.set_result(None)
@@ -250,7 +250,7 @@ class ConnectionPool:
     async def send(
         self, server: str, known: ServerInfo | None, kind: RequestKind, data: bytes
     ) -> Answer:
-        """Send a request and return the response; raises as `ClientConnection.request` does.
+        """Send a request and return the response. Errors are as for `ClientConnection.request`.
 
         Args:
             server: The server's ID.

@@ -56,8 +56,8 @@ class LeaderTracker:
     def choose(self, kind: RequestKind, last: str) -> str:
         """Return the server to contact; "" if none is known.
 
-        Reads prefer the local server. Otherwise the choice is the leader, or a random server if the
-        leader is unknown.
+        A read goes to the local server, unless the previous attempt went there. Any other request
+        goes to the leader, or to a random server if the leader is unknown.
 
         Args:
             kind: The kind of the request.

@@ -55,7 +55,7 @@ class LocalClient:
         self._timer: Timer | None = None
         self._is_over = False
 
-    # --- without waiting
+    # --- reads that complete immediately
 
     def can_read_now(self, kind: RequestKind) -> bool:
         """Return whether `read_now` can currently serve this kind of read."""
@@ -70,7 +70,7 @@ class LocalClient:
         self._client.check_size(request)
         return data_of(self._machine.store.replica.query(request))
 
-    # --- later
+    # --- requests that complete later
 
     def write(self, request: bytes, decode: Decode[T]) -> Pending[T]:
         """Replicate a request and apply it exactly once.
@@ -153,7 +153,10 @@ class LocalClient:
     # --- deadlines
 
     def _begin(self, decode: Decode[T], error: Callable[[str], ShoalError]) -> PendingRequest[T]:
-        """Return a new request. All requests have the same timeout, so one timer suffices."""
+        """Register and return a new pending request.
+
+        All requests have the same timeout, so one timer for the oldest request is sufficient.
+        """
         until = self._clock.time() + self._client.timeout
         pending = PendingRequest(decode, until, error)
         line = self._pending
@@ -175,7 +178,10 @@ class LocalClient:
     # --- sessions
 
     def _command(self, request: bytes) -> tuple[Session, int, bytes] | None:
-        """Return a session with capacity, and the new command's serial number and entry."""
+        """Assign a request to a session; return the session, the serial number and the entry.
+
+        Return None if no session has capacity for another command.
+        """
         for _ in range(len(self._sessions)):
             session = self._sessions[0]
             try:
@@ -212,7 +218,7 @@ class LocalClient:
     def _continue(
         self, pending: PendingRequest[T], work: Coroutine[Any, Any, bytes]
     ) -> asyncio.Task[None]:
-        """Complete a request from a coroutine, which is cancelled with the request."""
+        """Complete `pending` with the result of `work`. Cancelling `pending` cancels `work`."""
         task = self._loop.create_task(_settle(pending, work))
         task.add_done_callback(lambda _: work.close())  # in case the task never started
         pending.on_cancel = task.cancel

@@ -1,7 +1,7 @@
 """A pending request that is cheaper than an asyncio future.
 
-The callback runs immediately, not in the next event-loop iteration. Responses to clients are
-therefore sent in one batch, and before any messages to other servers.
+The request's done callback runs immediately, not in the next event-loop iteration. Responses to
+clients are therefore sent in one batch, and before any messages to other servers.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class PendingRequest(Generic[T]):
     Args:
         read: Converts the outcome to the result.
         until: The deadline.
-        error: Creates the exception for a failure reason.
+        error: Creates the exception that `fail` sets, given the failure reason.
 
     Attributes:
         until: The deadline.
@@ -78,7 +78,7 @@ class PendingRequest(Generic[T]):
                 self.end(result, None)
 
     def fail(self, why: str) -> None:
-        """Fail the request without a response, and stop the work for the request."""
+        """Fail the request with the reason `why`, and call `on_cancel` to stop its work."""
         on_cancel = self.on_cancel
         self.settle(self._error(why))
         if on_cancel is not None:
@@ -96,7 +96,7 @@ class PendingRequest(Generic[T]):
             except Exception:  # the caller has other requests to complete
                 LOGGER.exception("a response callback raised an exception")
 
-    # --- as of `asyncio.Future`
+    # --- the methods of `asyncio.Future`
 
     def add_done_callback(self, callback: Callable[[Any], object]) -> None:
         """Set the only done callback. Unlike a future's callback, it is called synchronously."""

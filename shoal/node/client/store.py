@@ -32,8 +32,8 @@ from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, decode_status
 from shoal.node.wire.watch_messages import Cursor, decode_watch_response, encode_wait, encode_watch
 
-#: The fraction of a session's TTL for which a lock stays unavailable after the session expires.
-#: During this delay, requests that the holder sent to other systems may still arrive.
+#: The fraction of a session's TTL for which a lock stays unavailable after the session expires. The
+#: delay gives the former holder's in-flight requests to other systems time to arrive.
 LOCK_DELAY: Final = 0.25
 
 #: Maximum length of a recipe name in hidden keys. A longer name is hashed.
@@ -47,7 +47,7 @@ class ShoalStore(Store):
 
     Args:
         name: The client's name.
-        client: Returns the client; raises `NotRunning` if there is none.
+        client: A function that returns the `StoreClient`, or raises `NotRunning` if there is none.
     """
 
     has_key_locks = True
@@ -134,7 +134,7 @@ class ShoalStore(Store):
         return not expect(await self.write(SessionRenew((session,))), RenewOk).missing
 
     def line_prefix(self, kind: str, name: str) -> str:
-        """Return a hidden prefix, which listings and watches of the application never include."""
+        """Return a hidden key prefix, which the application's listings and watches never show."""
         escaped = quote(name, safe="")
         if len(escaped) > _NAME_MAX:
             escaped = f"#{sha256(name.encode()).hexdigest()}"

@@ -14,7 +14,7 @@ from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.wire.responses import Answer, Done, Retry
 from shoal.node.wire.watch_messages import WatchResponse, encode_watch_response
 
-#: Seconds to keep retrying unresponsive servers for changes that the other servers lack.
+#: Seconds for which unresponsive servers are retried when no responding server has the changes.
 SEARCH_TIME: Final = 10.0
 
 #: Seconds between two rounds of queries to the servers.
@@ -27,15 +27,18 @@ NO_HISTORY: Final = Done(encode_watch_response(WatchResponse((), None)))
 async def find_history(
     servers: Callable[[], Mapping[str, ServerInfo]], ask: Callable[[str], Awaitable[Answer]]
 ) -> Answer:
-    """Query each server, and return the first response that contains changes.
+    """Query each server, and return the first response that is not `NO_HISTORY` or `Retry`.
 
     Args:
         servers: Returns the known servers by their IDs.
-        ask: Requests the changes from one server; raises `ConnectionError` without a response.
+        ask: Requests the changes from one server. Raises `ConnectionError` if the server does not
+            respond.
 
     Returns:
-        `NO_HISTORY` if every server of the responding cluster lacks the changes or does not
-        respond. After a recovery, the search does not wait for the servers of the old cluster.
+        That response, or `NO_HISTORY` if every server lacks the changes or stays unresponsive for
+        `SEARCH_TIME` seconds. Once a server has returned `NO_HISTORY`, only servers of the same
+        cluster are queried. After a recovery, the search therefore does not wait for the servers of
+        the old cluster.
     """
     now = asyncio.get_running_loop().time
     silent_until = now() + SEARCH_TIME

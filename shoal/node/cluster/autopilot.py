@@ -14,18 +14,18 @@ Given the state of Raft and of gossip, the autopilot returns the next change, or
 
 A server is identified by its disk, not by its name. The server ID contains the random ID of its
 log. A member that has lost its disk is therefore a new server that has never voted. Until a
-majority of the old voters has committed the replacement, the old ID counts as a voter that is down.
-Every majority that can elect a leader thus still has each committed entry on some disk, and the new
-server does not vote before it has the log.
+majority of the old voters has committed the replacement, the old ID is treated as a voter that is
+down. The new server does not vote before it has the log. Every majority that can elect a leader
+thus still has each committed entry on at least one disk.
 
-No member advertises a lost disk. The server of a lost disk is considered dead if gossip does not
-list the server and the server does not respond to Raft messages. The same rule applies to servers
-that gossip has reaped.
+Gossip no longer lists the server ID of a lost disk, because the member now advertises a new ID. A
+server that gossip does not list is considered dead if it also does not respond to Raft messages.
+This rule also covers servers whose members gossip has reaped.
 
 A dead server without a replacement remains a voter, because the server may return and its removal
-would reduce the cluster's fault tolerance. If the number of voters is even, a dead voter is
-removed, because fault tolerance then stays the same. An even number arises when a replacement was
-promoted before the server was known to be dead.
+would reduce the cluster's fault tolerance. The exception is an even number of voters, four or more.
+A dead voter is then removed, because one voter fewer tolerates the same number of failures. An even
+number arises when a replacement was promoted before the server was known to be dead.
 
 With a `Roster`, the operator decides instead. Only servers that the roster names as voters are
 promoted. A dead voter stays until the roster changes or the same member returns with a new disk. A
@@ -56,10 +56,10 @@ SILENT_VOTER_TIMEOUT: Final = 60.0
 
 
 class Autopilot:
-    """Decides the configuration changes of a cluster while its server is the leader.
+    """Decides a cluster's configuration changes while the local server is the leader.
 
     Args:
-        cluster: The cluster's name.
+        cluster: The cluster's ID.
         election_timeout: Raft's election timeout, in seconds.
         may_vote: See `Replica.may_vote`.
         roster: The operator's decisions; None if the autopilot decides.
@@ -143,13 +143,17 @@ class Autopilot:
         return {status.id, *recent}
 
     def _may_join(self, known: ServerInfo) -> bool:
-        """Return whether a server is alive, is active, and belongs to no other cluster."""
+        """Return whether a server is alive, is active in Raft, and is in no other cluster."""
         server = known.server
         is_ours = server.stage in (Stage.NEW, Stage.PLEDGED) or server.cluster == self._cluster
         return known.is_alive and server.stage is not Stage.LOOKING and is_ours
 
     def _dead(self, status: Status, servers: Mapping[str, ServerInfo]) -> set[str]:
-        """Return the members of the configuration whose disks are down or lost."""
+        """Return the IDs of the peers that are considered dead.
+
+        A peer is dead if gossip lists it as failed, or if gossip does not list it and it has
+        stopped responding to Raft messages.
+        """
         here = {known.name for known in servers.values() if known.is_alive}
         dead = set()
         for peer in status.peers:

@@ -15,10 +15,11 @@ again with a higher ballot. Three rules ensure that no server is part of two clu
 3. A new promise must include a majority of the set of each of the server's earlier promises.
 
 Proof: assume that two clusters with a common server both elect a leader, and call the cluster with
-the lower ballot the first. The common servers made both promises (rule 2), in ballot order (rule
-1). None of them returned to the first promise, because the second promise was complete. None of
-them therefore started to bootstrap the first cluster. They are a majority of the first cluster
-(rule 3), so that cluster cannot have elected a leader.
+    the lower ballot the first. The common servers made both promises (rule 2), in ballot order
+    (rule 1). No common server returned to the first promise, because every server of the second
+    cluster made the second promise. No common server therefore started to bootstrap the first
+    cluster. The common servers are a majority of the first cluster (rule 3), so that cluster cannot
+    have elected a leader.
 
 Two disjoint sets that have not discovered each other can each form a cluster, so `expect` must be
 more than half of the servers that are started.
@@ -142,7 +143,8 @@ def is_bootstrapped(servers: Mapping[str, ServerInfo]) -> bool:
 def is_stuck(memory: BootstrapState, expect: int, servers: Mapping[str, ServerInfo]) -> bool:
     """Return whether bootstrap is blocked by missing servers of an earlier promise.
 
-    In that state `expect` servers are alive, but they lack a majority of that promise's set.
+    Bootstrap is blocked if at least `expect` servers are alive, but the live servers do not include
+    a majority of the servers named in that promise.
     """
     present = _present(expect, servers)
     return (

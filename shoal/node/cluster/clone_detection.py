@@ -10,10 +10,11 @@ acknowledge entries under one ID, which violates Raft's safety. Two rules preven
    inactive for the life of the process. If the member is declared dead, the server resumes, because
    its disk was only moved or its member was renamed.
 
-A copy that joins a running cluster therefore stays inactive, while the original continues because
-it ignores members in `Stage.LOOKING`. If both were active before their networks were connected,
-both stop. They may have acknowledged different entries, and only an operator can choose between
-them. Copies with the same member name are resolved by Serf's name conflict vote.
+A copy that joins a running cluster therefore stays inactive. The original server continues, because
+it ignores members in `Stage.LOOKING`. If both servers were active before their networks were
+connected, both stop. The two servers may have acknowledged different entries, and only an operator
+can choose between them. If the copy also has the same member name, Serf's name conflict vote
+decides which member continues.
 """
 
 from __future__ import annotations
@@ -22,7 +23,8 @@ from typing import Final
 
 from serfevents import NameConflictDecided, NameConflictSeen
 
-#: Maximum duration of the initial check in seconds, for example when no seed responds.
+#: Maximum seconds that the initial check waits for the first join attempt, which may be slow if no
+#: seed responds.
 DETECTION_TIMEOUT: Final = 1.0
 
 
@@ -30,7 +32,8 @@ class CloneDetector:
     """Tracks other members that use this server's ID.
 
     Args:
-        until: The deadline of the initial check; None for a server with a new disk or no peers.
+        until: The deadline of the initial check. None skips the check, for a server that has a new
+            disk or no known peers.
 
     Attributes:
         twin: The name of another live, active member with this server's ID; "" if there is none.
@@ -56,7 +59,7 @@ class CloneDetector:
             self._until = 0.0
 
     def members_changed(self, twin: str) -> None:
-        """Record the live member that uses this server's ID ("" for none), for `look`."""
+        """Record the name of the live member that uses this server's ID; "" if there is none."""
         self._seen = twin
 
     def name_conflict(self, event: NameConflictSeen | NameConflictDecided) -> None:
@@ -71,9 +74,9 @@ class CloneDetector:
 
         Args:
             now: The current time.
-            is_disputed: Whether this member's name is also known at another address. The check
-                continues until the conflict is resolved, because that member may be the original
-                server.
+            is_disputed: Whether a member at another address also uses this member's name. The check
+                continues until that conflict is resolved, because the other member may be the
+                original server.
         """
         if not self.has_answered:
             self.twin = self._seen

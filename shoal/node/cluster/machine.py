@@ -1,11 +1,12 @@
 """A member and its replicated store, combined into one state machine.
 
 `NodeMachine` is a `SerfAgent` that also owns a `ReplicatedStore`. It makes the decisions that
-involve both gossip and Raft. These are when to bootstrap a cluster, which servers' Raft messages to
-accept, which servers vote, and which address each server has. A driver or simulator runs a
-`NodeMachine` through the same interface as either part. The outputs of both parts come from one
-queue. Inputs for the store may be passed directly to `store`. The next `handle_timeout` does the
-remaining work.
+involve both gossip and Raft. It decides when to bootstrap a cluster, which servers' Raft messages
+to accept, which servers vote, and which address each server has.
+
+A driver or simulator runs a `NodeMachine` through the same sans-I/O interface as a `SerfAgent`, and
+`poll` returns the outputs of both the agent and the store. A caller may pass inputs for the store
+directly to `store`. The next `handle_timeout` call then does any work that those inputs cause.
 
 Source: Consul's server_serf.go, leader.go and autopilot.
 """
@@ -92,7 +93,7 @@ def check_tags(tags: Mapping[str, str]) -> dict[str, str]:
     return dict(tags)
 
 
-#: Seconds between two comparisons of the members with Raft's configuration.
+#: Seconds between two comparisons of the gossip member list with Raft's configuration.
 RECONCILE_INTERVAL: Final = 0.2
 #: The reconcile interval while the initial configuration is being persisted.
 HURRY_INTERVAL: Final = 0.01
@@ -228,8 +229,8 @@ class NodeMachine(SerfAgent):
     def admit(self, server: str, cluster: str, now: float) -> bool:
         """Return whether to accept Raft messages from a server of the given cluster.
 
-        If this server has no cluster yet, the server joins the given cluster, provided that cluster
-        has had a leader. The cluster ID is persisted first, so only later messages are accepted.
+        If this server has no cluster yet, it joins the given cluster, provided that the cluster has
+        had a leader. This method still returns False until the cluster ID has been persisted.
         """
         self._advance(now)
         memory, known = self._memory, self.servers.get(server)
@@ -245,7 +246,7 @@ class NodeMachine(SerfAgent):
         return False
 
     def connected(self, server: str, now: float) -> None:
-        """Handle a connection from a server, and try to rejoin the server if it is marked dead."""
+        """Handle a connection from a server. If gossip lists it as not alive, try to rejoin it."""
         known = self.servers.get(server)
         if not self._advance(now) or known is None or known.is_alive:
             return
@@ -276,7 +277,7 @@ class NodeMachine(SerfAgent):
             self._announce()
 
     def allow_founding(self, allowed: bool, now: float) -> None:
-        """Allow or forbid bootstrapping, which is forbidden while a join is in progress."""
+        """Allow or forbid bootstrapping. The caller forbids it while a join is in progress."""
         self._may_found = allowed
         self._advance(now)
 
@@ -439,7 +440,10 @@ class NodeMachine(SerfAgent):
             self._clone_detector.members_changed(find_clone(members, self._memory.id, self.name))
 
     def _all_tags(self) -> dict[str, str]:
-        """Return the application's tags plus the server tag, which has only persisted state."""
+        """Return the application's tags plus the server tag.
+
+        The server tag must advertise only bootstrap state that has been persisted.
+        """
         if self._memory is None or self._server_options is None:
             return dict(self._tags)
         keeping = self._server_options

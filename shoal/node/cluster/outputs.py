@@ -1,4 +1,4 @@
-"""The outputs that `NodeMachine` adds to the outputs of its parts."""
+"""The outputs that `NodeMachine` emits in addition to those of its Serf agent and its store."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class DirectoryCopied:
 
     Attributes:
         name: The member name of the clone.
-        was_first: Whether this server had already been active.
+        was_first: Whether this server had been active in Raft before the clone was detected.
     """
 
     name: str

@@ -28,7 +28,8 @@ class Reconciler:
         roster: The operator's decisions about which servers vote; None if the autopilot decides.
 
     Attributes:
-        hurries: Whether `care` is due again immediately.
+        hurries: Whether the caller should call `care` again after `HURRY_INTERVAL` instead of the
+            usual interval.
     """
 
     def __init__(
@@ -61,7 +62,7 @@ class Reconciler:
                 yield ClusterForeign(known.name, server.cluster)
 
     def _hurry_election(self, servers: Mapping[str, ServerInfo], now: float) -> None:
-        """Make the first live voter campaign immediately after a bootstrap or a restart.
+        """Campaign immediately after a bootstrap or restart, if this is the first live voter by ID.
 
         Gossip discovers the live servers before Raft's election timers expire. If this election
         fails, the timers start the next one.

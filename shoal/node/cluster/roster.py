@@ -1,9 +1,9 @@
 """The operator's decisions about which servers vote.
 
-`shoal.Node` and the Consul server leave these decisions to the autopilot. etcd and ZooKeeper take
-these decisions from the operator: from `member add` and `member remove`, or from `zoo.cfg`. Their
-servers give the autopilot a `Roster`, and the autopilot then only applies the decisions in a safe
-order.
+`shoal.Node` and the Consul server leave these decisions to the autopilot. In etcd the operator
+decides with `member add` and `member remove`, and in ZooKeeper with `zoo.cfg`. The etcd and
+ZooKeeper servers therefore give the autopilot a `Roster`. The autopilot then only applies the
+operator's decisions in a safe order.
 """
 
 from __future__ import annotations

@@ -41,7 +41,7 @@ class Stage(Enum):
 
 
 class ServerTag(NamedTuple):
-    """A server, as its tag describes it.
+    """The contents of a server's gossip tag.
 
     Attributes:
         id: The server's ID in Raft's configuration; a new disk gets a new ID.
@@ -143,7 +143,7 @@ class ServerInfo(NamedTuple):
 
     @property
     def rank(self) -> int:
-        """The precedence of this member among members with the same server ID."""
+        """The precedence among members with the same server ID; the highest rank wins."""
         return self.is_alive + (self.is_alive and self.server.stage is not Stage.LOOKING)
 
 

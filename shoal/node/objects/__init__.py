@@ -12,7 +12,7 @@ slow code delays neither Raft nor the store.
 | `batching` | combines concurrent calls into one log entry |
 | `messages` | the formats of requests, log entries and responses |
 | `exceptions` | how a method's exception reaches its caller |
-| `state_codec` | snapshots and checksums of a state, in small steps |
+| `state_codec` | incremental snapshots and checksums of an object's state |
 | `instance` | one server's copy of one object |
 | `replica` | the store's replica with the objects, and their common snapshot |
 | `manifests` | the methods that each server supports |

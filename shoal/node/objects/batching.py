@@ -1,7 +1,8 @@
 """Combines concurrent calls of one method into one log entry.
 
-Most of a call's cost is per entry: the session table, Raft, the store and the switches between
-threads. A batch consists of the calls of one event-loop iteration, so no call waits for a timer.
+Most of a call's cost arises once per log entry: in the session table, in Raft, in the store and in
+switches between threads. A batch consists of the calls made in one event-loop iteration, so no call
+waits for a timer.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import msgspec
 from shoal.node.objects import messages
 from shoal.node.objects.messages import Body
 
-#: Maximum total size of the arguments of a batch, unless it has only one call.
+#: Maximum total size in bytes of a batch's arguments. A batch of one call may be larger.
 BATCH_BYTES_MAX: Final = 16 << 10
 
 

@@ -23,10 +23,10 @@ CURRENT: Final[ContextVar[CommandContext | None]] = ContextVar("shoal_command", 
 
 
 def command_time() -> float:
-    """Return the time at which the leader accepted the current command, as `time.time()` does.
+    """Return the time at which the leader accepted the current command, as a Unix timestamp.
 
     The time never decreases between the commands of one object. Outside a command, as in a read or
-    a unit test, this function returns the local time.
+    a unit test, this function returns `time.time()`.
     """
     context = CURRENT.get()
     return time.time() if context is None else context.time
@@ -35,7 +35,8 @@ def command_time() -> float:
 def command_random() -> Random:
     """Return a generator that yields the same numbers for the current command on every server.
 
-    The numbers are not suitable for secrets. Outside a command, the generator is unseeded.
+    The numbers are not suitable for secrets. Outside a command, this function returns a
+    `random.SystemRandom`.
     """
     context = CURRENT.get()
     if context is None:

@@ -39,8 +39,8 @@ def writes(method: Any = None, /, *, raises: Raises = ()) -> Any:
 
     Args:
         method: The method, when the decorator is used without arguments.
-        raises: Application exception classes that the caller receives unchanged, instead of as
-            `MethodFailed`.
+        raises: Application exception classes that are raised at the caller with their own type,
+            instead of as `MethodFailed`.
     """
     return _decorate(method, raises, is_write=True)
 
@@ -54,8 +54,8 @@ def reads(method: Any = None, /, *, raises: Raises = ()) -> Any:
 
     Args:
         method: The method, when the decorator is used without arguments.
-        raises: Application exception classes that the caller receives unchanged, instead of as
-            `MethodFailed`.
+        raises: Application exception classes that are raised at the caller with their own type,
+            instead of as `MethodFailed`.
     """
     return _decorate(method, raises, is_write=False)
 
@@ -118,7 +118,8 @@ class Method:
         ]
         arguments = msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True)
         self._arguments: Decoder[Any] = Decoder(arguments)
-        # The results of a batch must fit in one response, however large each of them is.
+        # The results of a batch must fit in one response, so batch fewer calls if a result can be
+        # larger than a number.
         self.calls_max = 128 if hints["return"] in _NUMBERS else 8
         self.result: Decoder[Any] = Decoder(hints["return"])
 
@@ -209,7 +210,7 @@ def check_name(name: str) -> str:
 
 
 def define_all(replicated: Mapping[str, type] | None) -> dict[str, ServerDefinition]:
-    """Validate the argument `replicated` of a node."""
+    """Validate a node's `replicated` argument, and return each object's definition by name."""
     if replicated is not None and not isinstance(replicated, Mapping):
         raise TypeError(f"replicated must map names to classes, not {replicated!r}")
     return {check_name(name): ServerDefinition(cls) for name, cls in (replicated or {}).items()}

@@ -17,7 +17,7 @@ _SIZE_MAX: Final = 1 << 16
 
 
 class _Raised(msgspec.Struct, array_like=True):
-    """An encoded exception. `declared` names its closest class in `raises=`, if there is one."""
+    """An encoded exception. `declared` names its nearest base class in `raises=`, or is ""."""
 
     type_name: str
     message: str

@@ -1,8 +1,8 @@
 """One server's copy of one replicated object. All methods run on the object's thread, in log order.
 
-If a copy lacks the class, a method or a migration, the copy stops executing entries. It retains its
-state and all later entries, and includes both in snapshots. The entries are executed after a
-restart with the required code.
+If the server's code lacks the class, a method or a migration that the object needs, the copy stops
+executing entries. The copy retains its state and all later entries (the backlog), and includes both
+in snapshots. The backlog is executed after a restart with the required code.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from shoal.node.objects.exceptions import encode_exception
 from shoal.node.objects.messages import Body
 from shoal.node.objects.state_codec import canonical
 
-#: Maximum size of the encoded result of a command, and of a read.
+#: Maximum size in bytes of the encoded result of a command, and of a read.
 RESULT_BYTES_MAX: Final = 4 << 20
 READ_BYTES_MAX: Final = 32 << 20
 
-#: Maximum total size of the results that are kept for retries.
+#: Maximum total size in bytes of the results that one object retains for client retries.
 RETAINED_BYTES_MAX: Final = 64 << 20
 
 _LOST: Final = (
@@ -54,7 +54,8 @@ class Header(msgspec.Struct, array_like=True):
         version: The `snapshot_version` of the state; 0 for the initial state.
         time: The time of the last command.
         history: A checksum of the results since the last divergence check.
-        is_lost: Whether the state is missing.
+        is_lost: Whether the state is missing because a version 0.1 server omitted it from a
+            snapshot.
         results: The responses that are retained for client retries.
         backlog: The entries that have not been applied to the state yet.
     """
@@ -73,12 +74,12 @@ class Instance:
     Other threads may read the attributes.
 
     Attributes:
-        definition: The class; None if this server lacks it.
+        definition: The definition of the object's class; None if this server lacks the class.
         problem: Why this copy cannot execute entries; "" if there is no problem.
         digest: The log index, the schema and the checksum of the last divergence check.
         check_duration: Seconds that the last checksum took.
-        diverged_at: The log index at which this copy differed from the leader's copy; 0 if the
-            copies agree.
+        diverged_at: The log index at which a check first found that this copy differs from the
+            leader's copy; 0 if no difference was found or the copies agree again.
         snapshot_problem: Why the last snapshot or checksum failed; "" if it succeeded.
     """
 
@@ -91,7 +92,7 @@ class Instance:
         self.restore(Header(), memoryview(b""))
 
     def define(self, definition: ServerDefinition) -> None:
-        """Set the class, before the object's thread starts. `load` must be the first task."""
+        """Set the class before the object's thread starts. The caller must queue `load` next."""
         self.definition, self.problem = definition, ""
 
     def restore(self, header: Header, state: memoryview) -> None:
@@ -173,7 +174,7 @@ class Instance:
         return True
 
     def _call(self, method: Method, arguments: dict[str, Any], limit: int) -> tuple[bytes, bytes]:
-        """Return a call's response, and a summary of it that is the same on all servers."""
+        """Run a method; return its response and the bytes to add to the history checksum."""
         try:
             result = method.function(self._value, **arguments)
         except BaseException as error:  # noqa: BLE001 - the exception belongs to the caller
@@ -218,9 +219,9 @@ class Instance:
     # --- requests
 
     def response(self, command: CommandId) -> bytes | None:
-        """Return a command's response.
+        """Return the encoded response to a command.
 
-        The result is b"" for a rejected command, and None for a command in the backlog.
+        Return b"" if the command was rejected, and None if the command is still in the backlog.
         """
         response = self._results.get(command)
         if response is None and not any(entry.command == command for entry in self._backlog):

@@ -17,7 +17,7 @@ from shoal.node.cluster.server_tag import name_in
 from shoal.node.objects.definition import Signature
 from shoal.node.objects.messages import Body
 
-#: The prefix of the manifests, by server ID.
+#: The key prefix of the manifests. The rest of each key is a server ID.
 MANIFESTS: Final = "\0shoal/objects/servers/"
 
 #: The prefix of the marker keys, one for each object that has received a command. Version 0.1

@@ -21,7 +21,8 @@ PREFIX: Final = b"\xc1obj"
 CALL: Final = PREFIX + b"w"
 QUERY: Final = PREFIX + b"r"
 
-#: Kinds of entries that leaders propose: execute, compute a checksum, and compare the checksum.
+#: Kinds of entries that leaders propose. `COMMAND` executes calls, `CHECK` makes each copy compute
+#: a checksum, and `VERIFY` makes each copy compare its checksum with the leader's.
 COMMAND: Final = PREFIX + b"x"
 CHECK: Final = PREFIX + b"c"
 VERIFY: Final = PREFIX + b"v"
@@ -46,7 +47,7 @@ class Body(msgspec.Struct, array_like=True, frozen=True):
         method: The method's name.
         parameters: The names of the arguments that the caller has passed.
         data: The encoded arguments; in a `VERIFY` entry, the leader's checksum.
-        more: The encoded arguments of further calls of the same command.
+        more: The encoded arguments of further calls of the same method that share this log entry.
     """
 
     name: str

@@ -39,7 +39,8 @@ _INTERNAL_KINDS: Final = (messages.CHECK, messages.VERIFY)
 #: size of the objects.
 GROWTH_BYTES: Final = 64 << 20
 
-#: For the snapshot policy, this many bytes of objects count as one key.
+#: When the cost of a snapshot is estimated, this many bytes of object state cost as much as one
+#: key.
 _BYTES_PER_KEY: Final = 200
 
 Task: TypeAlias = Callable[[], object]
@@ -50,9 +51,9 @@ class ObjectReplica(Replica):
 
     Attributes:
         instances: The objects by name. Only tasks queued with `schedule` may call their methods.
-        tasks: For each object, the tasks that have not been passed to its thread yet. The value is
-            None while no service runs the tasks, as during startup and recovery. Tasks then run
-            immediately.
+        tasks: For each object, the tasks that have not been passed to its thread yet. `tasks` is
+            None while no `ObjectService` exists, as during startup and recovery. `schedule` then
+            runs each task immediately.
         in_use: The objects that have received commands.
         unchecked: The objects that have received commands since their last divergence check.
     """
@@ -80,7 +81,7 @@ class ObjectReplica(Replica):
             self.tasks.setdefault(name, []).append(task)
 
     def begin(self, index: int, entry: bytes) -> Outcome | bytes:
-        """Begin to apply an entry, and queue it if it is a new entry for an object."""
+        """Begin to apply an entry. Queue an object's entry for its thread, unless it is a retry."""
         outcome = Replica.begin(self, index, entry)
         if type(outcome) is Execute:
             if outcome.payload.startswith(messages.COMMAND):
@@ -113,7 +114,7 @@ class ObjectReplica(Replica):
         return _REJECTION
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002
-        """Return False for a server that lacks an object which is in use on other servers."""
+        """Return whether a server has every object that is in use and that some server runs."""
         store = self.store
         names = keys_under(store, IN_USE)
         if names and read_manifest(store, server) is None:

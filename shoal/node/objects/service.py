@@ -44,7 +44,7 @@ LOGGER = logging.getLogger("shoal.node")
 INTERVAL: Final = 0.5
 STARTUP_INTERVAL: Final = 0.05
 
-#: Checksums use at most 1/50 of the time of an object's thread.
+#: Checksums use at most `1 / CHECK_SHARE` of the time of an object's thread.
 CHECK_SHARE: Final = 50
 
 _VERDICTS_MAX: Final = 1024
@@ -101,7 +101,7 @@ class ObjectService:
         self.flush()
 
     def close(self) -> None:
-        """Stop all work; a method that is running finishes in the background."""
+        """Stop all work. An object's method that is already running finishes in the background."""
         self._is_closed = True
         for task in self._housekeeping:
             task.cancel()

@@ -104,7 +104,8 @@ class StateCodec:
 
     Attributes:
         version: The class's `snapshot_version`.
-        schema: A string that is equal for two classes if their checksums can be compared.
+        schema: The snapshot version and the attribute names. Checksums are comparable only between
+            classes with the same schema.
 
     Raises:
         TypeError: The class needs constructor arguments, or its state cannot be encoded.
@@ -212,9 +213,8 @@ class StateCodec:
     def checksum(self, instance: object) -> int:
         """Return a checksum of the state as it would be restored from a snapshot.
 
-        For example, `0` may be restored as `0.0`.
-
-        The checksum depends neither on the order of sets nor on the boundaries of batches.
+        Restoring can change a value; for example, `0` may be restored as `0.0`. The checksum
+        depends neither on the order of sets nor on the boundaries of batches.
         """
         total = 0
         for kind, _, value in self._parts(instance):
@@ -283,7 +283,10 @@ def _write(value: Any, annotation: Any) -> Iterator[_Part]:
 
 
 def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:
-    """Read a value. A container keeps the `default_factory` or `maxlen` of `initial`."""
+    """Decode the next value from `frames`.
+
+    A decoded container keeps the `default_factory` or `maxlen` of `initial`.
+    """
     kind, raw = next(frames)
     if kind == _WHOLE:
         return _decoder(annotation).decode(raw)

@@ -1,10 +1,11 @@
 """Stores a server's cluster ID and bootstrap promises in two files next to the server's log.
 
-Each change appends a record to `cluster` and then to `cluster.copy`, so a crash can only lose a
-record that was not announced yet. A torn record stays in the file and is skipped. If one file is
-damaged, outdated or missing, it is repaired from the other file.
+Each change appends a record to the file `cluster` and then to `cluster.copy`. A state is advertised
+only after both writes, so a crash can lose only a state that was not advertised yet. A torn record
+stays in the file and is skipped. If one file is damaged, outdated or missing, it is repaired from
+the other file.
 
-The files are accessed through `Files`, like the log, so tests can simulate crashes for both.
+Like the log, the files are accessed through `Files`, so that tests can simulate crashes.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ class BootstrapFile:
 
     Attributes:
         memory: The state that was written last.
-        was_there: Whether the state was read from the disk.
+        was_there: Whether the files already contained a state for this log.
     """
 
     def __init__(self, files: Files, name: str, log_id: bytes) -> None:
@@ -96,7 +97,10 @@ def decode_bootstrap_state(data: bytes) -> BootstrapState:
 
 
 def _newest(first: list[BootstrapState], copy: list[BootstrapState]) -> list[BootstrapState]:
-    """Return the states of the file that is more up to date. A server never repeats a state."""
+    """Return the states of the more recent of the two files, without duplicates.
+
+    A server never returns to an earlier state, so a duplicate can come only from a repair.
+    """
     return list(dict.fromkeys(copy if not first or first[-1] in copy else first))
 
 

@@ -64,7 +64,7 @@ class Host(Protocol):
         """Start a request and return its number, for `forget`. `reply` is called once."""
 
     def forget(self, number: int) -> None:
-        """Drop a request."""
+        """Drop the request that `submit` returned `number` for."""
 
 
 class InboundConnection(FramedConnection):

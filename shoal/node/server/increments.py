@@ -1,9 +1,9 @@
 """Rewrites concurrent increments of a counter so that each succeeds on its first attempt.
 
-Before the leader proposes an increment, the leader replaces the client's guess of the counter's
-value. The new guess is the value that the entries already in the leader's log will produce. The
-entry remains a compare-and-swap, so a wrong prediction only costs another attempt, and servers of
-every version apply the entry identically.
+An increment is a compare-and-swap whose condition contains the counter value that the client
+expects. Before the leader proposes an increment, it replaces that value with the value that the
+entries already in its log will produce. The entry remains a compare-and-swap, so a wrong prediction
+only costs another attempt, and servers of every version apply the entry identically.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from shoal.node.state.replicated_store import ReplicatedStore
 
 _MARK: Final = MARK.encode()
 
-#: Maximum size of an increment request; larger requests are not searched for the mark.
+#: Maximum size in bytes of an increment request. Larger requests are not searched for `MARK`.
 _REQUEST_MAX: Final = 8192
 
 

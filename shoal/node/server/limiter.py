@@ -2,11 +2,11 @@
 
 | connections | limit |
 |---|---|
-| before the handshake | at most `unauthenticated_max`; the oldest is evicted |
-| of idle clients | closed, oldest first, when file descriptors run low |
-| with incomplete frames | `PARTS_BYTES_MAX` in total; the least recently active is evicted |
+| handshake not complete | at most `unauthenticated_max()`; the oldest is evicted |
+| idle client connections | closed, oldest first, when file descriptors run low |
+| frame partly received | `PARTS_BYTES_MAX` bytes in total; the least recently active is evicted |
 
-A client reconnects with its next request, and retries a request that was interrupted.
+An evicted client reconnects for its next request, and retries any request that was interrupted.
 """
 
 from __future__ import annotations

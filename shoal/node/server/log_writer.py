@@ -23,7 +23,7 @@ from shoal.storage.log_directory import LogDirectory
 
 _T = TypeVar("_T")
 
-#: Maximum seconds that a write takes on a fast disk, unless the CPU is busy.
+#: A disk is considered fast if one of its recent writes took at most this many seconds.
 FAST: Final = 0.002
 
 #: Seconds after which a write is considered stalled.
@@ -117,11 +117,11 @@ class LogWriter:
         return self._write(persists)
 
     def save(self, request: SaveBootstrapState) -> None:
-        """Write the bootstrap state, after the log writes that have started."""
+        """Queue a write of the bootstrap state, which runs after the log writes in flight."""
         self._worker.submit(self._save_on_thread, request)
 
     async def close(self) -> None:
-        """Close the directory after the writes in flight. The call may be cancelled."""
+        """Wait for the writes in flight, and close the directory. The call may be cancelled."""
         self._worker.submit(LogDirectory.close, self._disk)
         self._worker.end()
         await asyncio.to_thread(self._worker.join)
@@ -173,9 +173,10 @@ class LogWriter:
 class InlineLogWriter(LogWriter):
     """Writes on the event loop while the disk is fast, for a server that owns its process.
 
-    Handing a write to a thread takes longer than a fast write, especially on a shared CPU. A disk
-    that stalls blocks the loop once, as if the process were paused. After that, the writer thread
-    handles all writes until the disk is fast again. Snapshots are always written by the thread.
+    Handing a write to a thread takes longer than a fast write, especially on a shared CPU. If the
+    disk stalls, one write blocks the event loop, as if the process were paused. After that, the
+    writer thread handles all writes until the disk is fast again. Snapshots are always written by
+    the thread.
     """
 
     def __init__(self, *arguments: Any) -> None:

@@ -23,8 +23,8 @@ from shoal.node.wire.framing import FrameParser, WireError
 from shoal.node.wire.messages import Hello, encode_hello
 from shoal.node.wire.tls import TlsStream
 
-#: Seconds before an unreachable store port is logged. If the server has crashed, gossip suspects
-#: the server by then, and nothing is logged.
+#: Seconds for which a server's store port must be unreachable before a warning is logged. If the
+#: server has crashed, gossip suspects the server by then, and nothing is logged.
 UNREACHED: Final = 5.0
 
 
@@ -83,7 +83,7 @@ class PeerConnection(FramedConnection):
             self.write(b"".join(frames) if len(frames) > 1 else frames[0])
 
     def check(self) -> None:
-        """Disconnect if the server has moved; the next message goes to the new address."""
+        """Disconnect if the server's address has changed. The next message reconnects."""
         if self._find() not in (None, self._address):
             self.renew()
 

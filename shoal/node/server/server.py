@@ -1,8 +1,8 @@
 """Runs a server's store on asyncio: its disk, its connections and its pending requests.
 
 The state machine makes every decision. Its outputs are fetched once per event-loop iteration
-(`_flush`), after any number of inputs, so that disk writes, messages and responses are batched. A
-single pending request is handled without waiting for the next iteration.
+(`_flush`), after any number of inputs, so that disk writes, messages and responses are batched. If
+at most one request is pending, the outputs are fetched immediately after the input instead.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class StoreServer:
         machine: The node's state machine.
         disk: The directory of the log.
         memory: The file with the server's cluster ID and bootstrap promises.
-        pump: Handles the member's outputs, and arms its timer.
+        pump: Handles the outputs of `machine`'s gossip protocols, and sets the driver's timer.
         wake_by: Schedules `handle_timeout` for no later than the given time.
         logger: The logger for the store's events.
         on_failure: Called with the error if a write to the disk fails.
@@ -150,7 +150,7 @@ class StoreServer:
             self._server.close()
 
     async def close(self) -> None:
-        """Close everything after the writes in flight. The call may be cancelled."""
+        """Halt, wait for the disk writes in flight, and close the log. May be cancelled."""
         self.halt()
         await self._log_writer.close()
         if self._server is not None:
@@ -195,7 +195,7 @@ class StoreServer:
         return self._store.replica.query(data)
 
     def _status(self) -> ClusterStatus:
-        """Return this server's view of the cluster. The client checks the quorum."""
+        """Return this server's view of the cluster. The client sets `has_quorum` itself."""
         raft, servers = self._store.raft, self._machine.servers
 
         def name(server: str) -> str:
@@ -358,7 +358,7 @@ class StoreServer:
         return admitted
 
     def receive(self, server: str, body: bytes) -> None:
-        """Receive a message from a server. The message's `source` must be that server."""
+        """Receive a Raft message; raise `WireError` if it is malformed or not from `server`."""
         try:
             message = decode(body)
         except DecodeError as error:

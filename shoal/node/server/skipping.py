@@ -1,9 +1,10 @@
 """Advances a recovered cluster past every number that the lost cluster may have issued.
 
 Revisions, fencing tokens, zxids and the IDs of sessions and leases all derive from the log index or
-the store's index. `shoal store recover` cannot determine which kind of server owns a directory, so
-the command only writes a marker file. At the next start the server applies its whole log, advances
-the state, and replaces the log by a snapshot at the new index.
+the store's index. `shoal store recover` cannot determine whether a Shoal, etcd, Consul or ZooKeeper
+server owns a directory, so the command only writes a marker file. At the next start, the server
+applies its whole log, advances the store to a much higher index, and replaces the log with a
+snapshot at that index.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ def is_skip_pending(log: LogDirectory) -> bool:
 
 
 def skip_lost_numbers(log: LogDirectory, server: str, replica: Replica) -> None:
-    """Replace the log by a snapshot at a much higher index. The log must be reopened afterwards.
+    """Replace the log with a snapshot at a much higher index. The caller must reopen the log.
 
     Args:
         log: The log. All of its entries must be committed.

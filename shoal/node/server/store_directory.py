@@ -35,7 +35,8 @@ from shoal.storage.log_directory import Directory, LogDirectory, sync_path
 
 LOGGER = logging.getLogger("shoal.node")
 
-#: The minimum number of voters for which a majority remains after losing one.
+#: The minimum number of voters at which the other voters still form a majority after one voter's
+#: directory is damaged.
 VOTERS_TO_REPAIR: Final = 3
 
 
@@ -47,7 +48,7 @@ def open_store(
     Args:
         path: The directory.
         name: The member's name.
-        replica: Creates the server's state, for the first start after `shoal store recover`.
+        replica: Creates an empty replica. Used only at the first start after `shoal store recover`.
 
     Raises:
         CannotStart: The directory is damaged, and other servers cannot replace its contents.
@@ -148,10 +149,11 @@ def _has_log(files: Files) -> bool:
 
 
 def _replace_damaged(path: Path, name: str, damage: WalDamaged) -> None:
-    """Replace a damaged directory by an empty one that can only rejoin the same cluster.
+    """Replace a damaged directory with an empty directory that keeps the same cluster ID.
 
     Raises:
-        CannotStart: The other voters are too few, or unknown.
+        CannotStart: The cluster has fewer than `VOTERS_TO_REPAIR` voters, the voters or the cluster
+            ID are unknown, or the directory cannot be replaced.
     """
     with closing(Directory(path)) as files:
         state = read_bootstrap_state(files)

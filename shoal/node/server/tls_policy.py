@@ -29,8 +29,9 @@ class TlsPolicy:
         certificates: The certificates. None if the cluster has neither a key nor certificates, in
             which case anyone may connect.
         machine: The node's state machine, which tracks the members.
-        mark: A tag that all members with TLS support have. If the tag is set, plaintext is accepted
-            from older clients even when no older server exists.
+        mark: The name of a gossip tag that all members with TLS support have. If `mark` is not
+            empty, plaintext is accepted from clients without that tag, even if no older server
+            exists.
         others: Returns the members of other clusters that may connect, too.
     """
 
@@ -63,7 +64,10 @@ class TlsPolicy:
 
     @property
     def epoch(self) -> int:
-        """A counter that increases when a key is removed, which invalidates older connections."""
+        """A counter that increases whenever an encryption key is removed from the keyring.
+
+        TLS connections that were accepted in an earlier epoch must be closed.
+        """
         keys = self._machine.keys
         if keys != self._keys:
             self._epoch += not set(self._keys) <= set(keys)

@@ -43,7 +43,7 @@ def next_response(watches: Watches, number: int, place: Cursor) -> WatchResponse
     """Return a watch's next changes, as many as fit in a response; None if there are none.
 
     Args:
-        watches: The replica's watches; the call may end this watch.
+        watches: The replica's watches. If the history was compacted, polling ends the watch.
         number: The watch's number. The watch starts at the revision of `place`.
         place: The cursor of the client's next change.
     """

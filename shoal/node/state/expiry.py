@@ -16,12 +16,13 @@ from raft.statemachine import ReplicatedStateMachine
 from raft.statemachine.state import milliseconds
 from shoal.node.state.replica import Replica
 
-#: Minimum seconds between two `Tick` entries, which expire the sessions and keys that are due.
+#: Minimum seconds between two `Tick` entries. A `Tick` expires the sessions and keys whose deadline
+#: has passed.
 TICK_INTERVAL: Final = 0.5
 
 
 class ExpiryProposer:
-    """Proposes the clock entries while its server is the leader.
+    """Proposes the `Rebase` and `Tick` entries while the local server is the leader.
 
     Args:
         machine: The server's replicated state machine.
@@ -52,7 +53,7 @@ class ExpiryProposer:
         return True
 
     def look(self, now: float, *, has_applied: bool) -> None:
-        """Set the time of the next `Tick`.
+        """Set the time of the next `Tick`. In a new term as leader, first propose `Rebase`.
 
         Args:
             now: The current time.

@@ -46,8 +46,8 @@ from shoal.node.wire.skip import SKIP, decode_skip
 #: session table, which a single command could otherwise fill.
 ANSWER_BYTES_MAX: Final = 1 << 20
 
-#: Commands of up to this many bytes are cached after decoding. Every renewal of a session, and
-#: every poll of a key, has the same bytes.
+#: The decoded form of a command of up to this many bytes is cached. The cache is effective because
+#: repeated renewals of a session, or repeated reads of a key, have identical bytes.
 _CACHED_SIZE_MAX: Final = 128
 
 _read_cached: Final = lru_cache(maxsize=256)(read_command)
@@ -73,7 +73,7 @@ _NotExecuted: TypeAlias = (
 
 
 def upkeep_entry(command: Command, milliseconds: int) -> bytes:
-    """Return the entry for a command that a leader proposes itself."""
+    """Return the log entry for an internal command, which the leader proposes without a client."""
     return INTERNAL + encode_command(command, now=milliseconds)
 
 
@@ -93,8 +93,8 @@ class Replica(SessionState):
 
     __slots__ = ("store",)
 
-    #: Whether a remote blocking query receives its result. If false, the client is only notified of
-    #: a change.
+    #: Whether the response to a blocking query from another node contains the query's result. If
+    #: false, the response only notifies the client that the result may have changed.
     tells_waiting = True
 
     def __init__(self) -> None:
@@ -188,8 +188,8 @@ class Replica(SessionState):
         """Continue at a much higher index, above all numbers that a lost cluster has issued.
 
         This method is called once, on the only server of a recovered cluster, before that server
-        takes a snapshot. The history and the clients' sessions are discarded, because both lack the
-        lost writes.
+        takes a snapshot. The store's change history and the clients' sessions are discarded,
+        because neither reflects the lost writes.
         """
         self.store.skip_to(index)
         self.sessions = Sessions()
@@ -221,7 +221,10 @@ def _read(data: bytes) -> Proposal:
 
 
 def answer_max(store: Store, request: bytes) -> int:
-    """Return the maximum response size, which is enough to read any value or echo the request."""
+    """Return the maximum size of a response in bytes.
+
+    The limit is large enough for a response that contains the largest value or all of `request`.
+    """
     return max(ANSWER_BYTES_MAX, 2 * store.config.value_size_max, 2 * len(request))
 
 

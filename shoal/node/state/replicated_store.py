@@ -1,11 +1,11 @@
 """The key-value store as a `raft.statemachine` application, with the same sans-I/O interface.
 
-The replicated state machine orders the work, matches results to requests and compacts the log. This
+`ReplicatedStateMachine` orders the tasks, matches results to requests and compacts the log. This
 module runs the state machine's tasks on the `Replica`, and converts the outcomes to wire protocol
 responses. It also adds watches and expiry, which are specific to the store. The module uses no
-sockets, disk or clock, so `raft.testing` runs it like a plain `Raft`. `SendMessage`, `Persist` and
-Raft's events are passed to the driver. `EntriesCommitted` and `SnapshotInstalled` are passed only
-after they have taken effect.
+sockets, disk or clock, so `raft.testing` can run it like a plain `Raft`. `SendMessage`, `Persist`
+and Raft's events are passed to the driver. `EntriesCommitted` and `SnapshotInstalled` are passed on
+only after the replica has applied the entries or restored the snapshot.
 """
 
 from __future__ import annotations
@@ -68,8 +68,9 @@ class ReplicatedStore:
         rng: As for `Raft`.
         now: The current time.
         stored: The persisted log. The state is initialised from the log's snapshot.
-        compact_every: Minimum number of entries between two snapshots. A large state waits for more
-            entries, so that snapshots cost no more than the entries.
+        compact_every: Minimum number of entries between two snapshots. With a large state, more
+            entries pass between snapshots, so that writing snapshots costs no more than writing the
+            entries.
         replica: The initial state; a subclass may support additional commands.
 
     Attributes:
@@ -110,8 +111,8 @@ class ReplicatedStore:
         # Start above all request numbers from before a restart, so that no response is matched to
         # an old request.
         self._count = milliseconds(now) << 20
-        # The reads of the last query. More reads may join until the state machine is polled,
-        # because nothing was sent and no write was acknowledged since the query began.
+        # The reads that share the last query. Until the state machine is polled, nothing is sent
+        # and no write is acknowledged, so further reads may share the same query.
         self._joinable: list[tuple[int, bytes]] | None = None
         # The term of the last entry that was applied since startup.
         self._applied_term = 0
@@ -127,8 +128,9 @@ class ReplicatedStore:
     def poll(self) -> ReplicatedOutput | None:
         """Return the oldest output not yet fetched, or None.
 
-        The state machine is polled here and not at each input, so that its messages carry as many
-        entries as possible. Timers that result from applied entries are set at the next input.
+        The state machine is polled here and not after each input, so that each Raft message carries
+        as many entries as possible. If an applied entry changes an expiry deadline, `next_timeout`
+        reflects the change only after the next input.
         """
         while not self._outputs:
             self._joinable = None
@@ -194,8 +196,9 @@ class ReplicatedStore:
     def confirm_change(self, now: float) -> bool:
         """Make all servers persist that the last membership change is committed.
 
-        Servers persist the commit index only with the next entry. If all servers lost power before
-        then, they would still need the votes of the old configuration, whose disks may be gone.
+        Servers persist the commit index only together with the next entry, so this method proposes
+        an additional entry. If all servers lost power before that entry, an election would still
+        need a majority of the old configuration, whose disks may be gone.
 
         Returns:
             Whether the additional entry was accepted.
@@ -248,7 +251,8 @@ class ReplicatedStore:
     def query(self, command: bytes, now: float) -> int:
         """Start a linearizable read from this server's replica.
 
-        All reads between two polls share one read index and the first read's timeout.
+        Up to `JOINED_MAX` reads that start between two `poll` calls share one read index, and share
+        the timeout of the first of those reads.
 
         Args:
             command: A read-only command, as `kvstore.encode_command` encodes it. Malformed bytes

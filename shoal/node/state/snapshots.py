@@ -15,10 +15,12 @@ from shoal.node.state.replica import CannotSnapshot, Replica
 #: Default minimum number of entries between two snapshots.
 COMPACT_EVERY: Final = 10_000
 
-#: Encoding a snapshot uses at most 1/5 of the server's time, so that writes are not delayed.
+#: Encoding a snapshot uses at most `1 / SNAPSHOT_SHARE` of the server's time, so that the server
+#: can continue to process writes.
 SNAPSHOT_SHARE: Final = 5
 
-#: Seconds from the start of a chunk to the timer that measures how long the chunk took to encode.
+#: The delay in seconds of the timer that is set when the encoding of a chunk starts. The time at
+#: which that timer fires shows how long the encoding took.
 PIECE_TIME_MIN: Final = 0.001
 
 
@@ -48,7 +50,9 @@ class Snapshots:
     def is_due(self, entries: int, size: int, snapshot_size: int) -> bool:
         """Return whether the entries since the last snapshot justify another one.
 
-        A snapshot is due once the entries outnumber the keys, or are as large as the last snapshot.
+        A snapshot is due if the replica reports `has_grown`. Otherwise it needs at least
+        `compact_every` entries, which must also be as many as the keys or as large in bytes as the
+        last snapshot.
         """
         if self._replica.index < self._retry_at:
             return False
@@ -87,7 +91,7 @@ class Snapshots:
 
 
 class _Writing:
-    """A snapshot that is encoded while the store changes.
+    """A snapshot that is being encoded in chunks while the store continues to change.
 
     Attributes:
         due: When to call `is_due` again; None before the first call.

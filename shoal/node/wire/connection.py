@@ -103,7 +103,7 @@ class FramedConnection(asyncio.Protocol):
             self.transport.write(self.session.take())
 
     def ready(self) -> None:
-        """Handle readiness to send: after the TLS handshake, or immediately for plaintext."""
+        """Called when frames can be sent: after the TLS handshake, or immediately for plaintext."""
 
     def data_received(self, data: bytes) -> None:
         """Receive bytes, and close the connection if they are malformed (called by asyncio)."""

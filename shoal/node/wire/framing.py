@@ -44,7 +44,8 @@ class FrameParser:
 
     Attributes:
         limit: Maximum size of a frame, in bytes; may be changed.
-        gathered: The number of frames that arrived in several parts, or together with other frames.
+        gathered: The number of complete frames that passed through the buffer, because they arrived
+            in several parts or together with other frames.
 
     >>> parser = FrameParser()
     >>> [*parser.feed(frame(b"one") + frame(b"two")[:3])], [*parser.feed(frame(b"two")[3:])]
@@ -64,8 +65,8 @@ class FrameParser:
     def feed(self, data: bytes) -> Iterator[bytes]:
         """Add received bytes, and yield the bodies that are complete now.
 
-        A new `limit` applies from the next body, because a large request may arrive together with
-        the handshake that raises the limit.
+        A change of `limit` during the iteration applies from the next frame. This is needed because
+        a large request may arrive in the same `data` as the handshake that raises the limit.
 
         Raises:
             WireError: A frame is too long.
@@ -98,7 +99,7 @@ ENTRY_BYTES_MAX: Final = (4 << 20) - (1 << 16)
 #: Maximum bytes that an entry adds to the client's command, for the timestamp and the session.
 ENTRY_HEAD_MAX: Final = 64
 
-#: Bytes reserved in a frame in addition to an entry or a snapshot chunk.
+#: Bytes reserved in a frame for the fields of the message around an entry or a snapshot chunk.
 _ROOM: Final = 1 << 16
 
 

@@ -4,9 +4,9 @@ This module defines the encoding and does no I/O. Every frame is a length (4 byt
 a body; see `framing`.
 
     greeting   version, role ("server" or "client"), id, cluster: the first frame of a connection
-    message    of `raft.codec`, from one server to another; nothing comes back
+    message    a Raft message in the format of `raft.codec`; there is no reply
     request    kind (1 byte), number (8 bytes), data
-    reply      kind (1 byte), number (8 bytes), data; in any order
+    reply      kind (1 byte), number (8 bytes), data; replies may arrive in any order
 
 Requests and replies have a fixed-size header, because a busy server parses ten thousand per second.
 """
@@ -48,7 +48,7 @@ class RequestKind(IntEnum):
     WAIT = 3
     """A blocking query, which returns once its result may have changed; see `encode_wait`."""
     CANCEL = 4
-    """Cancels the request with this number. There is no reply."""
+    """Cancels the pending request that has the same request number. There is no reply."""
     PING = 5
     """A liveness check, to which the server replies immediately."""
     WATCH = 6

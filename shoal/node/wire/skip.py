@@ -1,8 +1,8 @@
 """The request that advances a running store to a higher revision, for example after an import.
 
-As a write, the request advances the store. As a read, the request only tests whether a server
-supports it. The test is needed because an older server would ignore the write, and its revisions
-would then differ.
+Sent as a write, the request advances the store's revision. Sent as a read, the request only tests
+whether a server supports it. The test is needed because an older server would ignore the write, and
+that server's revisions would then differ from those of the other servers.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from typing import Final
 #: these bytes.
 SKIP: Final = b"\xc1skip"
 
-#: The revision is limited to seven bytes, so that enough revisions remain after any request.
+#: The size of the revision in the request. Seven bytes leave enough unused 64-bit revisions above
+#: any revision that can be requested.
 _REVISION_BYTES: Final = 7
 
 

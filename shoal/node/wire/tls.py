@@ -23,7 +23,7 @@ class TlsStream:
     Args:
         context: The SSL context with the certificates.
         accepts: Whether this is the server side of the connection.
-        name: The host name that the peer's certificate must contain; None for any.
+        name: The host name that the peer's certificate must contain; None to skip that check.
 
     Attributes:
         is_ready: Whether the handshake is complete, so that `send` may be called.
