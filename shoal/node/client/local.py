@@ -103,12 +103,18 @@ class LocalClient:
     def _forward(self, request: bytes, decode: Decode[T]) -> Pending[T]:
         """Send a write to the leader."""
 
-        def on_retry(work: Coroutine[Any, Any, bytes]) -> None:
-            assert abandon is not None
-            # A task that is cancelled before its first step runs no cleanup.
-            self._continue(pending, work).add_done_callback(lambda _: abandon())
+        def on_done(result: bytes) -> None:
+            pending.settle(result)
 
-        abandon = self._client.forward(request, lambda result: pending.settle(result), on_retry)  # noqa: PLW0108 - `pending` is bound later
+        def on_retry(work: Coroutine[Any, Any, bytes]) -> None:
+            # A task that is cancelled before its first step runs no cleanup.
+            self._continue(pending, work).add_done_callback(on_retry_done)
+
+        def on_retry_done(_: object) -> None:
+            assert abandon is not None
+            abandon()
+
+        abandon = self._client.forward(request, on_done, on_retry)
         if abandon is None:
             return self._loop.create_task(_read(self._client.write(request), decode))
         pending: PendingRequest[T] = self._begin(decode, OutcomeUnknown)
