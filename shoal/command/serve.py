@@ -27,7 +27,7 @@ from shoal.process.run import run
 
 LOGGER = logging.getLogger("shoal.serve")
 
-#: The prefix of the status line of a voter in a cluster that has a leader.
+#: The prefix of the status line when this server is a voter and its cluster has a leader.
 READY = "the store is ready"
 
 #: The default Prometheus port, used if `--metrics` specifies no port.
@@ -245,7 +245,7 @@ def with_flags(text: str) -> str:
 
 
 def state_of(node: Node, expect: int) -> str:
-    """Return `status`, even while the server is waiting for free disk space.
+    """Return the line from `status`, or a line that reports a wait for free disk space.
 
     Raises:
         NotRunning: The server has stopped permanently.

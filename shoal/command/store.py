@@ -48,7 +48,7 @@ def main(arguments: Sequence[str], program: str) -> int:
 
 
 def _data_directory(argument: str) -> Path:
-    """Return the directory that contains `store`; for ZooKeeper, this is a subdirectory."""
+    """Return the directory that contains `store`: `argument`, or ZooKeeper's `argument/shoal`."""
     directory = Path(argument)
     is_zookeeper = not (directory / "store").exists() and (directory / "shoal/store").exists()
     return directory / "shoal" if is_zookeeper else directory

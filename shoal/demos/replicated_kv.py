@@ -60,7 +60,7 @@ class Server(NodeCore):
 
 
 async def serve(options: argparse.Namespace) -> None:
-    """Run one server until it is killed, or its input ends."""
+    """Run one server until it is killed or, with `--with-parent`, its standard input closes."""
     logging.basicConfig(stream=sys.stdout, format="%(message)s", level=logging.INFO)
     if any(options.directory.glob("*.wal")):
         text = f"{options.directory} is of an earlier release, and only that one can serve it"
@@ -189,7 +189,10 @@ class Load:
         await self._node.put(key, value.encode())
 
     async def _swap(self, key: str, old: str, value: str) -> bool:
-        """Compare and set, which is the operation most likely to expose a duplicate execution."""
+        """Set `key` to `value` if its value is `old`; return whether the key was set.
+
+        Compare-and-set is the operation most likely to expose a duplicate execution.
+        """
         when = Check(key, target="value", operand=old.encode())
         return (await self._node.transact(Put(key, value.encode()), when=[when])).branch
 

@@ -16,7 +16,7 @@ _FILTERS: Final[Any] = ("NOPUT", "NODELETE")
 
 
 def _member(names: Any, number: int) -> Any:
-    """Return a member of an enumeration.
+    """Return the name in `names` that corresponds to a protobuf enum number.
 
     Raises:
         EtcdError: The enumeration has no member with this number.
@@ -131,25 +131,25 @@ def _optional(kv: values.KeyValue | None) -> Any:
 
 
 def range_response(response: values.RangeResponse) -> Any:
-    """Return the response to a read."""
+    """Return a `RangeResponse` message, without its header."""
     kvs = [key_value(kv) for kv in response.kvs]
     return pb.RangeResponse(kvs=kvs, more=response.more, count=response.count)
 
 
 def put_response(response: values.PutResponse) -> Any:
-    """Return the response to a write."""
+    """Return a `PutResponse` message, without its header."""
     return pb.PutResponse(prev_kv=_optional(response.prev_kv))
 
 
 def delete_range_response(response: values.DeleteRangeResponse) -> Any:
-    """Return the response to a deletion."""
+    """Return a `DeleteRangeResponse` message, without its header."""
     return pb.DeleteRangeResponse(
         deleted=response.deleted, prev_kvs=[key_value(kv) for kv in response.prev_kvs]
     )
 
 
 def txn_response(response: values.TxnResponse) -> Any:
-    """Return the response to a transaction."""
+    """Return a `TxnResponse` message, without its header."""
     return pb.TxnResponse(
         succeeded=response.succeeded, responses=[_response(each) for each in response.responses]
     )
@@ -170,6 +170,6 @@ def _response(response: values.ResponseOp) -> Any:
 
 
 def event(change: values.WatchEvent) -> Any:
-    """Return a change that a watch reports."""
+    """Return the `Event` message for a change that a watch reports."""
     kind = 0 if change.type == "PUT" else 1
     return pb.Event(type=kind, kv=key_value(change.kv), prev_kv=_optional(change.prev_kv))

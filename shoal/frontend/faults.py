@@ -1,7 +1,7 @@
 """Fault injection between a server and its clients, for tests: stalled or slow connections.
 
-Clients observe what they would with a broken network: no error, only silence or delay. Data sent
-during a fault is delivered later, in order.
+As on a broken network, clients receive no error, and their data is only stalled or delayed. Data
+sent during a fault is delivered later, in order.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any, cast
 
 
 class Faults:
-    """Decides when bytes pass between clients and a server."""
+    """The injected faults, which stall or delay data between a server and its clients."""
 
     def __init__(self) -> None:
         self._delay = 0.0
@@ -36,7 +36,10 @@ class Faults:
             self._waiting.popleft()()
 
     def carry(self, deliver: Callable[[], None], *, is_late: bool = False) -> None:
-        """Call `deliver` now, after the delay, or when the fault is healed."""
+        """Call `deliver` now, after the injected delay, or when a cut is healed.
+
+        `is_late` means that the delay has already elapsed.
+        """
         if self._is_cut:
             self._waiting.append(deliver)
         elif self._delay and not is_late:

@@ -1,4 +1,4 @@
-"""`FrontendNode`: the node of a server that speaks another product's protocol."""
+"""`FrontendNode`: the node of a server that implements the etcd or ZooKeeper protocol."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ class FrontendNode(NodeCore):
 
     @property
     def raft(self) -> Raft:
-        """This server's Raft instance, for queries only."""
+        """This server's Raft instance. Callers may only read its state."""
         return self._store.raft
 
     @property
@@ -102,9 +102,10 @@ class FrontendNode(NodeCore):
             self._call(self.machine.force_leave, name)
 
     async def can_remove(self, raft_id: str) -> bool:
-        """Return whether the cluster keeps a quorum without a server. Any server can check this.
+        """Return whether the reachable voters would form a quorum without the server `raft_id`.
 
-        The other voters are probed now, because gossip needs several seconds to detect a failure.
+        Any server can run this check. The other voters are probed during the call, because gossip
+        needs several seconds to detect a failure.
         """
         voters, servers = self.raft.configuration.voters, self.machine.servers
         if raft_id not in voters:
@@ -142,7 +143,8 @@ class FrontendNode(NodeCore):
 
         Args:
             request: The request.
-            read: Converts the response, or an error of `StoreClient.write`, to the result.
+            read: A function that returns the result, given the response or an error of
+                `StoreClient.write`.
         """
         return self.local_client.write(request, read)
 
@@ -154,7 +156,10 @@ class FrontendNode(NodeCore):
         return self.local_client.read(request, read)
 
     def answer_soon(self, client: Answering) -> None:
-        """Schedule a client's responses for the next batch, ahead of messages to other servers."""
+        """Schedule `client.write_frames` for the next batch of output.
+
+        Responses to clients are written before the batch's messages to other servers.
+        """
         if self._service is None or self._service.is_over:
             asyncio.get_running_loop().call_soon(client.write_frames)
         else:

@@ -19,10 +19,12 @@ from shoal.node.state.replica import Replica
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Refused
 
-#: The first byte of a request. No `kvstore` command begins with it, because msgpack never uses it.
+#: The first byte of a request. No `kvstore` command begins with this byte, because msgpack never
+#: uses 0xC1.
 REQUEST: Final = b"\xc1"
 
-#: Total size of entries after which a snapshot is due, unless the state is larger than this.
+#: The total size of log entries, in bytes, after which a snapshot is due. If the last snapshot is
+#: larger, the snapshot's size is the threshold instead.
 LOG_SIZE: Final = 64 << 20
 
 
@@ -30,8 +32,8 @@ class FrontendReplica(Replica):
     """The replica of one server. A subclass executes the requests.
 
     Attributes:
-        config: The configuration of the store; a subclass sets its own.
-        changed: Called after an entry was applied, or the whole state replaced.
+        config: The configuration of the store; a subclass may override the value.
+        changed: Called after an entry has been applied or a snapshot has been restored.
         size: The size of the last snapshot plus all later entries, in bytes.
         size_since: The size of the entries since the last snapshot, in bytes.
         is_snapshot_wanted: Whether a snapshot is to be written after the next entry.
@@ -88,12 +90,16 @@ class FrontendReplica(Replica):
 
     @property
     def has_grown(self) -> bool:
-        """Whether a snapshot is requested, or the log exceeds both the state and `LOG_SIZE`."""
+        """Whether a snapshot is due.
+
+        A snapshot is due if `is_snapshot_wanted` is set, or if the entries since the last snapshot
+        are larger than both that snapshot and `LOG_SIZE`.
+        """
         size_before = self.size - self.size_since
         return self.is_snapshot_wanted or self.size_since > max(LOG_SIZE, size_before)
 
     def restore(self, data: bytes) -> None:
-        """Replace the state by one that `snapshot` returned."""
+        """Replace the state with the snapshot `data`, and call `changed`."""
         super().restore(data)
         self.size, self.size_since = len(data), 0
         self.changed()

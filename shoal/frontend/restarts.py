@@ -24,11 +24,11 @@ async def serve(make: Callable[[], ServerT], on_started: Callable[[ServerT], Non
     """Run a server until it is removed from its cluster, or the task is cancelled.
 
     Args:
-        make: Creates the server, for each start.
+        make: Creates a new server for each start.
         on_started: Called after each start.
 
     Raises:
-        ShoalError: The server cannot start, or has failed for another reason than a full disk.
+        ShoalError: The server cannot start, or has failed for a reason other than a full disk.
     """
     is_waiting = False
     while True:

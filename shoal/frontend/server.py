@@ -79,7 +79,7 @@ class FrontendServer(ABC):
 
     @abstractmethod
     async def _start(self) -> None:
-        """Start all parts."""
+        """Start the server's node, listeners and background tasks."""
 
     def _begin(self, work: Coroutine[Any, Any, None]) -> None:
         """Run a task until the server stops."""

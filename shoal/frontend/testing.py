@@ -85,10 +85,12 @@ class RunningServer:
 
 @contextmanager
 def run_server(make: Make, name: str) -> Iterator[RunningServer]:
-    """Run a server during the block. It is ready on entry, and its data is deleted on exit.
+    """Run a server for the duration of a `with` block.
+
+    The server is ready on entry, and its data is deleted on exit.
 
     Args:
-        make: See `Make`.
+        make: Creates the server; see `Make`.
         name: The name of the server's thread and temporary directory.
     """
     memory = _MEMORY if _MEMORY.is_dir() else None

@@ -41,7 +41,9 @@ def openssl_name(suite: str) -> str:
 
 
 def restrict_ciphers(context: ssl.SSLContext, suites: Iterable[str]) -> None:
-    """Allow only these cipher suites for TLS 1.2, and disable TLS 1.2 if all belong to TLS 1.3.
+    """Restrict TLS 1.2 to the cipher suites in `suites`.
+
+    If `suites` contains only TLS 1.3 suites, TLS 1.2 is disabled.
 
     Raises:
         ValueError: A name is malformed, or OpenSSL supports none of the TLS 1.2 suites.
@@ -71,7 +73,7 @@ class ReloadingContext(ssl.SSLContext):
     """
 
     def __new__(cls, build: Callable[[], ssl.SSLContext], files: Sequence[str]) -> Self:  # noqa: ARG004
-        """Create the object; `ssl.SSLContext` takes its protocol here."""
+        """Create the context; `ssl.SSLContext` takes its protocol in `__new__`."""
         return super().__new__(cls, ssl.PROTOCOL_TLS_SERVER)
 
     def __init__(self, build: Callable[[], ssl.SSLContext], files: Sequence[str]) -> None:
@@ -81,7 +83,10 @@ class ReloadingContext(ssl.SSLContext):
         self._current = build()
 
     def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
-        """Begin a connection with the current files; asyncio calls this for each client."""
+        """Reload the TLS files if they have changed, then wrap a new connection.
+
+        asyncio calls this method for each client.
+        """
         stamps = self._read_stamps()
         if stamps != self._stamps:
             self._stamps = stamps

@@ -30,7 +30,8 @@ class RemoteStore(Store):
     Attributes:
         engine: The background thread that runs the recipes; None unless the client is running.
         runs_inline: Whether `read` and `write` support `shoal.remote.inline`.
-        stopped: Why calls fail; "" while the client is running.
+        stopped: The error message for calls while the client is not running; "" while the client is
+            running.
     """
 
     engine: Engine | None = None

@@ -27,7 +27,7 @@ REQUEST_TIMEOUT = 30.0
 
 
 class Client(CoordinationAPI, PublicObject):
-    """A client with the keys, watches, locks and recipes of `Node`: see `connect`."""
+    """A client with the key, watch, lock and recipe methods of `Node`; see `connect`."""
 
     _backend: RemoteStore
 
@@ -40,7 +40,7 @@ class Client(CoordinationAPI, PublicObject):
 
     @property
     def name(self) -> str:
-        """The client's name, for logs and as the default value of an election."""
+        """The client's name, which is used in logs and as the default value in an election."""
         return self._backend.name
 
     @property
@@ -79,7 +79,10 @@ class Client(CoordinationAPI, PublicObject):
             raise
 
     async def stop(self) -> None:
-        """Close the client. Held locks are lost, and the store releases them after their `ttl`."""
+        """Close the client.
+
+        Locks that the client holds are lost, and the store releases each lock after its `ttl`.
+        """
         store = self._backend
         engine = store.engine
         if engine is None or engine.is_forked or store.stopped:
@@ -132,7 +135,8 @@ def connect(
         tls: Three PEM files: the certificate authority, the client's certificate, and its private
             key. `etcds://` also accepts the CA file alone, and defaults to gRPC's list of public
             CAs. `shoal://` also accepts an `ssl.SSLContext`.
-        user: For etcd: the user's name. The URL may contain it instead: `etcd://USER:PASSWORD@...`.
+        user: For etcd: the user's name. The URL may contain the credentials instead:
+            `etcd://USER:PASSWORD@...`.
         password: For etcd: the user's password.
 
     Raises:

@@ -22,7 +22,7 @@ is_inline = _inline.get
 
 @coroutine
 def move_to_loop() -> Generator[None, None, None]:
-    """Continue on an event loop."""
+    """If the coroutine is running inline, suspend it so that an event loop runs the rest."""
     if is_inline():
         yield
 
@@ -30,7 +30,10 @@ def move_to_loop() -> Generator[None, None, None]:
 def run_inline(
     work: Coroutine[Any, Any, _T], finish: Callable[[Coroutine[Any, Any, _T]], _T]
 ) -> _T:
-    """Run a coroutine on this thread; `finish` runs the rest of it on an event loop."""
+    """Start a coroutine on this thread, and return its result.
+
+    If the coroutine suspends, `finish` runs the rest of the coroutine on an event loop.
+    """
     token = _inline.set(True)
     try:
         work.send(None)

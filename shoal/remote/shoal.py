@@ -74,7 +74,11 @@ class ShoalServers(ShoalStore, RemoteStore):
         return known_servers(members), [it.address for it in members if it.status is Status.ALIVE]
 
     async def open(self) -> None:
-        """Find the servers. Retry for a while, because a script may have just started a member."""
+        """Fetch the server list.
+
+        Refused connections are retried for up to `START` seconds, because a script may have just
+        started the member.
+        """
         self._connection = self._make_client()
         now = asyncio.get_running_loop().time
         until = now() + min(START, self._timeout)
@@ -102,7 +106,7 @@ class ShoalServers(ShoalStore, RemoteStore):
         """Advance the store's revision beyond every revision of any cluster that it replaces.
 
         Returns:
-            The names of the servers that prevent this, because they are unreachable or run a
+            The names of the servers that prevent the change, because they are unreachable or run a
             release without this feature. Nothing has changed unless the list is empty.
         """
         client = self._running_client()
@@ -118,7 +122,10 @@ class ShoalServers(ShoalStore, RemoteStore):
         return sorted(each.name for each in servers.values())
 
     async def _discover(self, addresses: Sequence[Address]) -> list[Unreachable]:
-        """Fetch the server list from the first member that has one; otherwise return all errors."""
+        """Fetch the server list from the first member that responds with a server.
+
+        Return an empty list on success, and otherwise the error for each address.
+        """
         waiting, errors = list(addresses), []
         tasks: list[asyncio.Task[Unreachable | None]] = []
         try:

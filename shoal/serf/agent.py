@@ -53,7 +53,8 @@ class SerfAgent(Routing):
             `receive_message`.
         config: The `memberlist` configuration; by default the LAN preset with Serf's protocol
             versions. Serf agents accept a custom configuration only with `app_versions=(2, 5, 5)`.
-        events: The `serfevents` configuration; by default Serf's, with `config.gossip_interval`.
+        events: The `serfevents` configuration; by default Serf's configuration, with
+            `config.gossip_interval`.
         rng: The only source of randomness in the protocol; `Random()` in production.
         now: The current time, in seconds on a monotonic clock.
         tags: Names and values that describe this member.
@@ -61,7 +62,7 @@ class SerfAgent(Routing):
         stores_keys: Whether each change of the keyring emits `StoreKeys` and awaits `keys_stored`.
         validates_names: Whether members whose name fails `is_valid_name` are rejected.
         accept: Called for a new or changed member; False rejects the member.
-        accept_merge: Called with the other side's members during a join; False rejects the join.
+        accept_merge: Called with the peer's member list during a join; False rejects the join.
         hears: Called with the source host of each packet and stream; False discards the input.
             Requires `address`.
         coordinates: The `vivaldi` configuration; None disables coordinates.
@@ -72,7 +73,7 @@ class SerfAgent(Routing):
 
     Attributes:
         membership: The `Memberlist`. Use it only to read state; inputs must go through the agent.
-        events: The `SerfEvents`, also only for reading state.
+        events: The `SerfEvents`, which must likewise be used only to read state.
     """
 
     def __init__(
@@ -150,7 +151,10 @@ class SerfAgent(Routing):
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """The live members, including this member. O(n). `events.members` also lists the others."""
+        """The live members, including this member. O(n).
+
+        `events.members` also lists the members whose status is not `ALIVE`.
+        """
         return tuple(member for member in self.events.members if member.status is Status.ALIVE)
 
     @property
@@ -160,7 +164,7 @@ class SerfAgent(Routing):
 
     @property
     def is_over(self) -> bool:
-        """Whether this member has left, or has lost its name to another member."""
+        """Whether this member has left the cluster, or has lost a name conflict."""
         return self._over or self.events.is_over
 
     def coordinate(self, name: str) -> vivaldi.Coordinate | None:
@@ -191,7 +195,10 @@ class SerfAgent(Routing):
         return self._outputs.popleft() if self._outputs else None
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` must be called, or None without a timer. No side effects."""
+        """Return the time at which to call `handle_timeout`, or None if no timer is set.
+
+        The call has no side effects.
+        """
         if self._over:
             return None
         due, own = self.membership.next_timeout(), self.events.next_timeout()
@@ -219,7 +226,7 @@ class SerfAgent(Routing):
             self._route()
 
     def stream_accepted(self, source: Address, now: float) -> int:
-        """Register an inbound stream and return its number; -1 rejects the stream."""
+        """Register an inbound stream and return its number, or -1 if the stream is rejected."""
         if not self._hears(source[0]) or not self._advance(now):
             return -1
         stream = self.membership.stream_accepted(source, self._now)
@@ -263,7 +270,7 @@ class SerfAgent(Routing):
             remember: Whether seeds that don't respond are retried periodically.
 
         Raises:
-            ValueError, MemberlistError: As `Memberlist.join` does.
+            ValueError, MemberlistError: In the same cases as `Memberlist.join`.
         """
         self._require()
         self._advance(now)
@@ -274,13 +281,16 @@ class SerfAgent(Routing):
         return number
 
     def leave(self, now: float) -> None:
-        """Send the accepted events and queries, then leave the cluster and emit `Left`."""
+        """Leave the cluster and emit `Left`, after sending all queued events and queries."""
         if self._advance(now):
             self.events.leave(self._now)
             self._route()
 
     def rejoin(self, now: float) -> None:
-        """Rejoin after a leave, or cancel a leave in progress; otherwise raise `ValueError`."""
+        """Rejoin after a leave, or cancel a leave in progress.
+
+        Raise `ValueError` if the member has not left and is not leaving.
+        """
         self._require()
         self._advance(now)
         self.events.rejoin(self._now)
@@ -341,11 +351,11 @@ class SerfAgent(Routing):
         self._command(self.events.rotate_keys, rotation, now)
 
     def keys_stored(self, number: int, now: float, *, error: str = "") -> None:
-        """Report that the keys of a `StoreKeys` are on disk, or that writing them failed."""
+        """Report that the keys of a `StoreKeys` are on disk, or pass the write's `error`."""
         self._command(self.events.keyring_changed, number, now, error=error)
 
     def _command(self, method: Callable[..., Any], *args: Any, **options: Any) -> Any:
-        """Call a method of `serfevents` whose last argument is the time."""
+        """Call a `SerfEvents` method and route its outputs. The last of `args` is the time."""
         *rest, now = args
         self._require()
         self._advance(now)
@@ -354,7 +364,7 @@ class SerfAgent(Routing):
         return result
 
     def _require_room(self) -> None:
-        """Raise `QueueFull` if `memberlist` would reject a broadcast that a peer should receive."""
+        """Raise `QueueFull` if the broadcast queue is full and this member has live peers."""
         limit = self.membership.config.user_broadcasts_max
         if len(self._broadcasts) >= limit and len(self.members) > 1:
             raise serfevents.QueueFull("broadcasts", limit)

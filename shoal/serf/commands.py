@@ -66,7 +66,7 @@ class Commands:
         service.listeners.append(self._notify_streams)
 
     async def execute(self, client: Client, asked: Asked) -> None:
-        """Execute one request and respond, with Serf's error message if it is rejected."""
+        """Execute one request and respond; a rejected request gets Serf's error message."""
         try:
             await self._execute(client, asked)
         except (SerfEventsError, MemberlistError, FileError, ValueError) as error:

@@ -29,7 +29,7 @@ class Coordinates:
 
     @property
     def payload(self) -> bytes:
-        """The payload for acks."""
+        """The encoded local coordinate for acks; b"" if coordinates are disabled."""
         return b"" if self._client is None else self._client.coordinate.encode()
 
     @property
@@ -42,7 +42,7 @@ class Coordinates:
         return self._received.get(name)
 
     def learn(self, name: str, rtt: float, payload: bytes) -> bool:
-        """Update the local coordinate from an ack's payload; return whether the coordinate moved.
+        """Update the local coordinate from an ack; return whether the payload was accepted.
 
         Args:
             name: The member that responded.

@@ -43,8 +43,8 @@ class Filter:
     """A filter for events.
 
     Attributes:
-        kind: One of `KINDS`, or `*` for all.
-        name: The name of user events or queries; empty for all.
+        kind: One of `KINDS`, or `*` to match every kind.
+        name: The name of user events or queries; an empty string matches every name.
     """
 
     kind: str

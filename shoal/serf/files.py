@@ -162,7 +162,7 @@ class Document:
     content: object
 
     def line_of(self, key: str) -> int:
-        """Return the line of the first use of a key, for errors."""
+        """Return the number of the line on which `key` first occurs, for error messages."""
         before, _, _ = self.text.partition(json.dumps(key, ensure_ascii=False))
         return before.count("\n") + 1
 

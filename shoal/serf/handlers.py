@@ -42,7 +42,9 @@ class Script:
 
 
 def parse_script(text: str) -> tuple[Script, ...]:
-    """Read `script`, `kind=script` or `kind,user:name=script`: one script for each filter.
+    """Parse a handler specification, and return one `Script` for each filter.
+
+    The forms are `script`, `kind=script` and `kind,user:name=script`.
 
     Raises:
         ValueError: The kind of event is unknown, or the script is missing.
@@ -111,7 +113,7 @@ class Handlers:
     """Runs scripts for events, sequentially and in event order, as Serf does.
 
     Args:
-        scripts: The scripts and their events; `change` replaces them.
+        scripts: The initial scripts, each with its event filter. `change` replaces the scripts.
         own: Returns the local member.
         respond: Called with a query's number and the response that a script printed. The callback
             may raise `ValueError` if the response can't be sent.
@@ -184,7 +186,7 @@ class Handlers:
 
 
 async def run_script(command: str, variables: Mapping[str, str], given: bytes) -> tuple[int, bytes]:
-    """Run a shell command and return its exit status and the end of its output.
+    """Run a shell command; return its exit status and its last `OUTPUT_MAX` bytes of output.
 
     Raises:
         OSError: The command can't be started.

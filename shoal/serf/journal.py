@@ -17,7 +17,7 @@ LEVELS = ("TRACE", "DEBUG", "INFO", "WARN", "ERR")
 #: The maximum length of a log message. A query's name alone may have 100,000 characters.
 LINE_MAX = 16 << 10
 
-#: The number of lines that are kept for later listeners.
+#: The number of recent lines that are buffered for replay to new listeners.
 KEPT = 512
 
 Sink = Callable[[str], None]

@@ -49,8 +49,9 @@ LEFT_OUT = {
     "syslog_facility": _OUTPUT,
 }
 
-#: Flags for which an empty value means the default. For other flags, an empty value is nearly
-#: always an unset variable, and starting without the intended key or name would be harmful.
+#: Flags for which an empty value means the default. Other flags reject an empty value, which nearly
+#: always comes from an unset environment variable. Starting without the intended key or name would
+#: be harmful.
 MAY_BE_EMPTY = ("advertise", "join", "retry-join", "role", "snapshot", "tags-file")
 
 
@@ -63,16 +64,21 @@ class HelpWanted(Exception):
 
 
 def _flag(name: str, default: object, about: str, read: values.Read | None = None) -> Any:
-    """Return a setting that also has a flag; `read` parses values where the type is not enough."""
+    """Return an `Options` field that also has the command-line flag `name`.
+
+    `read` parses the value. By default, the field's type selects the parser.
+    """
     return field(default=default, metadata={"flag": name, "help": about, "read": read})
 
 
 @frozen(kw_only=True)
 class Options:
-    """All settings of an agent. Durations are in seconds, sizes in bytes; None is Serf's default.
+    """All settings of an agent.
 
-    Attributes have the names and meanings of the keys in a configuration file. The last four are
-    not Serf settings; they come from memberlist's `Config`.
+    Durations are in seconds and sizes are in bytes. None selects Serf's default.
+
+    Attributes have the names and meanings of the keys in a configuration file. The last four
+    attributes are not Serf settings; they come from memberlist's `Config`.
     """
 
     node_name: str = _flag(
@@ -156,7 +162,7 @@ class Options:
 
 @frozen
 class Setting:
-    """A field of `Options`, the parser for its flag or file value, and its flag if it has one."""
+    """One setting: its key in `Options`, its parser, and its flag and help text, if any."""
 
     key: str
     read: values.Read

@@ -122,7 +122,7 @@ class Process:
     # --- living ------------------------------------------------------------------------------
 
     async def _live(self) -> int:
-        """Wait until a signal arrives or the agent stops; return the exit code."""
+        """Wait until the agent stops or a signal terminates the agent; return the exit code."""
         say("Log data will now stream in as it occurs:\n")
         over = asyncio.ensure_future(self._service.over.wait())
         joining = asyncio.ensure_future(self._retry_join())
@@ -179,7 +179,7 @@ class Process:
 
 
 def say(text: str) -> None:
-    """Print a line about the process itself."""
+    """Print a status line of the process, with Serf's prefix `==>`."""
     print(f"==> {text}", flush=True)
 
 

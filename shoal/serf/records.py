@@ -22,7 +22,7 @@ def members(known: Iterable[Member]) -> Body:
 
 
 def member(known: Member) -> Body:
-    """Return one member."""
+    """Return the RPC representation of one member."""
     host, port = known.address
     lowest, highest, spoken, delegate_lowest, delegate_highest, delegate_spoken = known.versions
     return {
@@ -45,7 +45,7 @@ def happening(happened: Happening, number: int = 0) -> Body:
 
     Args:
         happened: The event.
-        number: The number for a response to a query.
+        number: For a query, the ID with which the client can respond.
     """
     match happened:
         case MembersChanged(_, changed):
@@ -88,7 +88,7 @@ NOBODY = KeysAnswered(0, "", 0, 0, 0, (), (), ())
 
 
 def keys(answered: KeysAnswered = NOBODY) -> Body:
-    """Return the response to the key commands; only `list-keys` shows the keys."""
+    """Return the response to a key command; only the `list-keys` response contains keys."""
     return {
         "Keys": dict(answered.keys) if answered.name == "list-keys" else None,
         "Messages": dict(answered.messages),

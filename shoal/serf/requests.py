@@ -31,7 +31,8 @@ class BadRequest(Exception):
 
 # --- values ----------------------------------------------------------------------------------
 
-#: Reads a value; its second argument names the field in errors.
+#: A function that validates and converts a value. Its second argument is the field name for error
+#: messages.
 Read: TypeAlias = Callable[[object, str], Any]
 
 

@@ -123,7 +123,7 @@ class Routing:
         self._rejoins: dict[int, tuple[tuple[Address, ...], tuple[str, ...]]] = {}
 
     def _advance(self, now: float) -> bool:
-        """Set the current time; return whether the agent still runs.
+        """Advance the current time to `now`; return whether the agent is still running.
 
         Raises:
             ValueError: `now` is not finite.
@@ -134,7 +134,7 @@ class Routing:
         return not self._over
 
     def _route(self) -> None:
-        """Pass outputs between the inner machines until there are none left."""
+        """Route outputs between the inner state machines until no output is pending."""
         while not self._over:
             if (output := self.membership.poll()) is not None:
                 self._from_membership(output)
@@ -147,7 +147,11 @@ class Routing:
                 return
 
     def _from_membership(self, output: memberlist.Output) -> None:
-        """Route payloads and member changes to `serfevents`, and all non-payloads to the driver."""
+        """Route one `memberlist` output.
+
+        Payloads and finished broadcasts go only to `serfevents`. Member changes go to `serfevents`
+        and to the driver. Every remaining output is emitted to the driver.
+        """
         events, now = self.events, self._now
         match output:
             case MessageReceived(source, payload):
@@ -221,7 +225,7 @@ class Routing:
                 self._outputs.append(output)
 
     def _broadcast(self, number: int, payload: bytes, key: str | None, priority: int) -> None:
-        """Gossip a payload; if the payload is rejected, report the rejection immediately."""
+        """Gossip a payload; emit `NotSent` if `memberlist` rejects the payload."""
         try:
             theirs = self.membership.broadcast(payload, self._now, key=key, priority=priority)
         except MemberlistError as error:
@@ -249,7 +253,10 @@ class Routing:
         self._rejoins.pop(number, None)
 
     def _rejoin(self, addresses: tuple[Address, ...], names: tuple[str, ...]) -> None:
-        """Join the cluster of an earlier run through its first member, then through the others."""
+        """Rejoin the cluster of an earlier run through the first of `addresses`.
+
+        If that join fails, `_join_finished` tries the remaining addresses in order.
+        """
         if addresses:
             with suppress(MemberlistError):  # this member is about to leave again
                 number = self.membership.join(addresses[:1], self._now, names=names[:1])
@@ -258,7 +265,10 @@ class Routing:
     # --- keys --------------------------------------------------------------------------------
 
     def _change_keyring(self, wanted: ChangeKeyring) -> None:
-        """Change the keys; report the change immediately, unless the keys must be stored first."""
+        """Apply a keyring change, and report the result to `serfevents`.
+
+        If the keys must be stored, a successful change emits `StoreKeys` instead of being reported.
+        """
         keyring, error = self._keyring, ""
         assert keyring is not None
         try:

@@ -17,8 +17,8 @@ from shoal.serf.session import Asked, Session
 #: The maximum number of concurrent clients. Further clients are disconnected.
 CLIENTS_MAX = 256
 
-#: The timeout in seconds for the handshake and authentication, so that unauthenticated clients free
-#: their slots.
+#: The timeout in seconds for the handshake and authentication. The timeout prevents unauthenticated
+#: clients from occupying connection slots indefinitely.
 HANDSHAKE_MAX = 10.0
 
 #: The maximum number of bytes buffered for a slow client. Beyond this limit, records are dropped.
@@ -72,7 +72,7 @@ Execute = Callable[[Client, Asked], Awaitable[None]]
 
 
 class RpcServer:
-    """Listens, and runs a session for each client.
+    """Accepts RPC connections, and runs a session for each client.
 
     Args:
         key: The key that clients must send; empty if none is needed.
@@ -89,7 +89,7 @@ class RpcServer:
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def start(self, address: Address) -> Address:
-        """Listen, and return the address.
+        """Start listening on `address`, and return the bound address.
 
         Raises:
             OSError: The address can't be bound.

@@ -1,4 +1,4 @@
-"""`SerfAgent` on an event loop: its driver, its snapshot, and the calls that await outputs.
+"""Runs a `SerfAgent` on an event loop, writes its snapshot, and awaits its outputs.
 
 This module contains the code that the Serf agent and `shoal.Member` share.
 """
@@ -25,7 +25,7 @@ _T = TypeVar("_T")
 
 
 class Running:
-    """A `SerfAgent` on its driver; subclasses add their own handling of its outputs."""
+    """Runs a `SerfAgent` with the asyncio driver; subclasses handle further outputs."""
 
     def __init__(self) -> None:
         self._driver: Driver[SerfAgent] | None = None
@@ -44,7 +44,7 @@ class Running:
         self._driver = await Driver.start(make, self._on_output, *at)
 
     def _call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
-        """Call a method of the combined state machine with the current time."""
+        """Call a `SerfAgent` method through the driver, which supplies the current time."""
         return self._running().call(method, *args, **options)
 
     async def _join(self, seeds: Sequence[Address], **options: bool) -> JoinFinished:
@@ -59,7 +59,7 @@ class Running:
     async def _wait_until_left(self, limits: serfevents.Config) -> None:
         """Wait until a leave is complete, or raise `TimeoutError`.
 
-        The time spent on sending accepted events is excluded from the timeout, because the state
+        The time spent on sending queued events is excluded from the timeout, because the state
         machine limits that time.
         """
         longest = 2 * limits.broadcast_timeout + limits.leave_propagate_delay + LEAVE_MARGIN
@@ -89,7 +89,11 @@ class Running:
     # --- outputs
 
     def _on_output(self, output: object) -> None:
-        """Defer an output, so that the call that caused the output can return its number first."""
+        """Queue an output for the next event-loop iteration.
+
+        The delay lets the call that caused the output first register the number that the output
+        refers to.
+        """
         if not self._outputs:
             asyncio.get_running_loop().call_soon(self._handle_outputs)
         self._outputs.append(output)

@@ -54,7 +54,7 @@ class Service(Running):
         journal: The agent's log.
 
     Attributes:
-        listeners: Called with each event that handlers receive.
+        listeners: Called with each member event, user event and query.
         over: Set when the agent has left or was stopped.
     """
 
@@ -164,11 +164,11 @@ class Service(Running):
     # --- actions -----------------------------------------------------------------------------
 
     def call(self, method: Callable[..., Any], *args: Any, **options: Any) -> Any:
-        """Call a method of the combined state machine with the current time."""
+        """Call a `SerfAgent` method through the driver, which supplies the current time."""
         return self._call(method, *args, **options)
 
     async def join(self, addresses: Sequence[str], *, replay: bool) -> tuple[int, list[str]]:
-        """Join a cluster; return the number of seeds that responded, and the others' errors."""
+        """Join a cluster; return the number of seeds contacted, and an error per failed seed."""
         words = " ".join(addresses)
         self.journal.info("agent", f"joining: [{words}] replay: {str(replay).lower()}")
         seeds, failures = [], []
@@ -230,7 +230,7 @@ class Service(Running):
         self.call(self.machine.respond, query, payload)
 
     async def ask_keys(self, method: Callable[..., int], *args: Any) -> KeysAnswered:
-        """Change a key or list the keys on all members; return the result."""
+        """Call a `SerfAgent` method that changes or lists keys, and wait for `KeysAnswered`."""
         number = self.call(method, *args)
         self._key_operations[number] = self._loop.create_future()
         return await self._key_operations[number]

@@ -4,9 +4,9 @@ This module owns the framing, the handshake and the authentication. It also trac
 streams, monitor and queries. The owner of the session executes the requests that `next_request`
 returns, in order, and responds using the request's number.
 
-A client may send anything. The session responds with an error wherever Serf does. Where Serf
-disconnects the client, the session ends and `over` holds the reason. A session never holds more
-than `REQUEST_SIZE_MAX` bytes, `STREAMS_MAX` streams and `PENDING_MAX` queries.
+A client may send anything. The session responds with an error wherever Serf does. In the cases
+where Serf disconnects the client, the session ends and `over` holds the reason. A session never
+holds more than `REQUEST_SIZE_MAX` bytes, `STREAMS_MAX` streams and `PENDING_MAX` queries.
 
 Source: serf's cmd/serf/command/agent/ipc.go; field order and messages match 0.9.4.
 """
@@ -25,8 +25,8 @@ from shoal.serf.requests import COMMANDS, ELEMENTS_MAX, HEADER, BadRequest, read
 #: The only version of the RPC protocol.
 RPC_VERSION = 1
 
-#: The maximum size of a header or body plus the data after it, in bytes. Decoding may briefly need
-#: sixty times as much memory.
+#: The maximum number of received bytes that a session buffers before decoding. Decoding may briefly
+#: need sixty times as much memory.
 REQUEST_SIZE_MAX = 1 << 20
 
 #: The size limit that applies until the client has sent its handshake and key.
@@ -74,7 +74,8 @@ class Session:
 
     Attributes:
         over: Why the connection has to be closed after the last `take`; empty while it is open.
-        streams: The owner's data for each open stream, by the number of its request.
+        streams: Data that the session's owner stores for each open stream, by the sequence number
+            of the request that opened the stream.
         monitor: The number of the request that began the monitor, if there is one.
     """
 
@@ -181,7 +182,10 @@ class Session:
         return None
 
     def _admit(self, asked: Asked) -> Asked | None:
-        """Respond to handshake, auth and unauthorised requests; return all other requests."""
+        """Return a request that the session's owner must execute; otherwise return None.
+
+        The session itself responds to `handshake`, to `auth`, and to unauthenticated requests.
+        """
         match asked.command:
             case "handshake":
                 if asked.fields["Version"] != RPC_VERSION:
@@ -260,7 +264,7 @@ def check_begun(value: bytearray) -> None:
 
 
 def encoded(text: str) -> bytes:
-    """Return the bytes of a string, even if they were not valid UTF-8."""
+    """Encode a string as UTF-8, restoring invalid bytes with `surrogateescape`."""
     return text.encode("utf-8", "surrogateescape")
 
 

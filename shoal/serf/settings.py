@@ -15,8 +15,9 @@ import serfevents
 if TYPE_CHECKING:  # avoids loading the command line parser at run time
     from shoal.serf.options import Options
 
-#: With Serf's local profile, about one member in five misses a message until the next push/pull
-#: exchange (15 s). With the other profiles' retransmit multiplier, no member misses the message.
+#: The `memberlist` configuration of each profile. The `local` profile uses the other profiles'
+#: retransmit multiplier, 4. With Serf's lower value, about one member in five misses a message
+#: until the next push/pull exchange (15 s). With 4, no member misses the message.
 PROFILES: dict[str, Callable[..., memberlist.Config]] = {
     "lan": memberlist.Config.lan,
     "local": partial(memberlist.Config.local, retransmit_mult=4),
@@ -49,7 +50,7 @@ def events_config(options: Options) -> serfevents.Config:
 
 
 def given(options: Options, *names: str) -> dict[str, Any]:
-    """Return the options that are not None; `true` counts as 1."""
+    """Return the values of the named options that are not None, with booleans as integers."""
     values = {name: getattr(options, name) for name in names}
     return {
         name: int(value) if isinstance(value, bool) else value

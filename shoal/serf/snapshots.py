@@ -95,7 +95,7 @@ class SnapshotFile:
     def _flush(self, *, sync: bool = False) -> None:
         """Write the buffered lines, and replace the file if it is too large or incomplete.
 
-        With `sync`, the replacement is attempted even if it failed recently.
+        With `sync`, the replacement is attempted even if an attempt failed recently.
         """
         self._cancel_timer()
         snapshot, now = self._snapshot, self._loop.time()
@@ -123,7 +123,10 @@ class SnapshotFile:
         self._journal.error("serf", f"Failed to update snapshot: {error}")
 
     def _write(self, *, sync: bool) -> None:
-        """Append the buffered lines; after an `OSError`, the file may contain some of them."""
+        """Append the buffered lines to the file.
+
+        After an `OSError`, the file may contain only some of the lines.
+        """
         lines, self._lines = memoryview(bytes(self._lines)), bytearray()
         while lines:
             lines = lines[self._file.write(lines) :]

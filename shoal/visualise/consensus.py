@@ -17,7 +17,7 @@ def election(director: Director) -> None:
 
 
 def split_vote(director: Director) -> None:
-    """Start two candidates concurrently, each with half of the votes."""
+    """Start two candidates concurrently, so that each receives half of the votes."""
     cluster = director.consensus(servers=director.nodes // 2 * 2, pre_vote=False)
     cluster.run(0.1)  # until the initial configuration is persisted
     names = cluster.names

@@ -1,4 +1,4 @@
-"""The scenario of Vivaldi."""
+"""The Vivaldi scenario, in which network coordinates converge."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from shoal.visualise.director import Director
 from vivaldi import Client, Config
 from vivaldi.testing import Simulation, clusters, quantile, relative_errors
 
-#: The number of rounds, and the seconds between two of them.
+#: The number of rounds, and the seconds between consecutive rounds.
 ROUNDS, PERIOD = 150, 0.5
 
 
 def settle(director: Director) -> None:
-    """Let nodes of three sites estimate the round trips between them."""
+    """Let nodes at three sites estimate their round-trip times to each other."""
     records = director.stage()
     seed = director.film.seed
     third = max(1, director.nodes // 3)

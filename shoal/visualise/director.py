@@ -74,7 +74,7 @@ class Director:
         return cluster
 
     def stage(self, title: str = "") -> list[Record]:
-        """Return the records of a new stage, for a scenario that writes them itself."""
+        """Add a stage to the replay, and return its empty record list for the scenario to fill."""
         self.film.stages.append(Stage(title))
         return self.film.stages[-1].records
 

@@ -15,7 +15,7 @@ class Stage:
 
     Attributes:
         title: The caption of this cluster; "" if the replay has only one.
-        records: Its records, in order.
+        records: The cluster's trace records, in time order.
     """
 
     title: str = ""

@@ -38,7 +38,7 @@ def suspicion(director: Director) -> None:
 
 
 def refutation(director: Director) -> None:
-    """Pause a member until another suspects it."""
+    """Pause a member until a peer suspects the member, then resume the member."""
     cluster = director.membership(stream_pings=False)
     cluster.run(0.5)
     cluster.pause("n2")

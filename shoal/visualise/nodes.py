@@ -36,7 +36,7 @@ _EFFECTS = {
 #: Fields that contain gossip encryption keys. They are omitted, because traces are shared.
 _SECRETS = {"keys", "primary_keys", "rotation", "result"}
 
-#: Fields with ids of servers, which are replaced by their members' names.
+#: Fields that contain server IDs. The recorder replaces each ID with the server's member name.
 _SERVERS = {"leader", "vote", "members", "configuration", "previous"}
 
 LOGGER = logging.getLogger("shoal.visualise")

@@ -11,7 +11,8 @@ from typing import Any
 from shoal.visualise.film import Film, Record, Stage
 from shoal.visualise.sentences import explain
 
-#: The fields that the page's script reads from messages, and from other records.
+#: The fields that the page's script reads from message records (`_OF_MESSAGES`) and from all other
+#: records (`_OF_OTHERS`).
 _OF_MESSAGES = frozenset({"time", "node", "kind", "type", "to", "arrives"})
 _OF_OTHERS = _OF_MESSAGES | {
     *("sides", "rule", "why", "median", "place", "member", "since", "timeout", "health"),

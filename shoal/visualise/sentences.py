@@ -42,7 +42,7 @@ class _Unknown:
 
 
 class _Fields(dict[str, object]):
-    """A record's fields, plus `about`: the subject member of a packet's first message."""
+    """A record's fields, plus `about`, the member that a packet's first message is about."""
 
     def __missing__(self, key: str) -> object:
         return _about(self)[0] if key == "about" else _Unknown()
@@ -51,7 +51,7 @@ class _Fields(dict[str, object]):
 #: Fields that all records have; they are omitted when a record's fields are listed.
 _COMMON: Final = frozenset({"time", "node", "kind", "type", "to"})
 
-#: Messages about a member, in the format of the field `parts`.
+#: Matches an item of a record's `parts` field that describes a message about a member.
 _ABOUT: Final = re.compile(
     r"Alive <(?P<alive>.*) \S+ \w+ \d+( meta=.*)?>"
     r"|(Suspect|Dead) incarnation=\d+ node=(?P<accused>.*) sender=(?P<sender>.*)"

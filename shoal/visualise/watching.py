@@ -21,7 +21,8 @@ import serfevents.testing.tracing
 from shoal.visualise.film import Film, Record, Stage
 from shoal.visualise.page import page
 
-#: The seconds before a failure that its page shows, and the maximum number of records.
+#: The number of seconds before a failure that the replay shows, and the maximum number of records
+#: in the replay.
 LAST = 30.0
 RECORDS_MAX = 60_000
 
@@ -43,7 +44,7 @@ def record_cluster(cluster: Any, write: Any) -> Any:
 
 @contextmanager
 def filmed(cluster: Any, path: str | PathLike[str], *, last: float = LAST) -> Iterator[None]:
-    """If the block fails, write a page that replays its last seconds.
+    """If the block raises `AssertionError`, write a page that replays the last seconds.
 
         with filmed(cluster, "failure.html"):
             play(scenario, cluster)
@@ -71,7 +72,10 @@ def filmed(cluster: Any, path: str | PathLike[str], *, last: float = LAST) -> It
 
 
 def last_seconds(records: deque[Record], last: float) -> list[Record]:
-    """Return the newest records, preceded by the records that establish their initial state."""
+    """Return the records of the final `last` seconds.
+
+    The result begins with records that establish the state of the nodes and links at that time.
+    """
     if not records:
         return []
     begin = records[-1]["time"] - last

@@ -43,7 +43,10 @@ class ZookeeperNode(FrontendNode):
         return cast("ZookeeperReplica", self.copy)
 
     async def run(self, kind: int, *fields: object) -> tuple[int, Any]:
-        """Replicate a request; return its zxid and its result once this server has applied it."""
+        """Replicate a request, and wait until this server has applied the request.
+
+        Return the request's zxid and its result.
+        """
         response = await self.change(encode_request(kind, *fields))
         zxid, result = msgpack.unpackb(response, use_list=False)
         await self.until(lambda: self.copy.store.applied_index >= zxid)
@@ -134,12 +137,15 @@ def make_node(settings: Settings, profile: memberlist.Config | str) -> Zookeeper
 
 
 def private_key() -> bytes:
-    """Return a key for a node without peers, so that its ports cannot be used to bypass ACLs."""
+    """Return a random encryption key for a node that has no peers.
+
+    The key prevents clients from bypassing ACLs through the node's gossip and Raft ports.
+    """
     return secrets.token_bytes(32)
 
 
 def _addresses(own: Member | None, *, everywhere: bool) -> tuple[str, str | None]:
-    """Return the gossip address to bind, and the one to advertise if it differs."""
+    """Return the gossip address to bind, and the address to advertise (None for the default)."""
     if own is None:
         return "127.0.0.1:0", None
     if not everywhere:

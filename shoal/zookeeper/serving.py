@@ -100,7 +100,7 @@ class Server(FrontendServer):
                     stack.callback((await serve_pages(page, *at)).close)
 
     async def _remove_initialize_file(self) -> None:
-        """Withdraw the permission to bootstrap once the ensemble has data."""
+        """Delete the file `initialize`, which permits a bootstrap, once the ensemble has data."""
         await self.node.until(lambda: self.node.copy.index > 0)
         (self.settings.directory / "initialize").unlink(missing_ok=True)
 

@@ -87,8 +87,10 @@ class Security:
     Attributes:
         skips_acls: Whether every client passes every ACL check.
         super_users: The identities that pass every ACL check.
-        digest_algorithm: The `hashlib` name for the scheme "digest"; None if that is disabled.
-        required_schemes: A client must authenticate with one of these, if there are any.
+        digest_algorithm: The `hashlib` name for the scheme "digest"; None if the scheme is
+            disabled.
+        required_schemes: The schemes of which a client must use at least one. If the set is empty,
+            authentication is optional.
         ensemble_names: The ensemble names that clients may request; if empty, any name is accepted.
         audits: Whether writes are logged.
     """
@@ -110,9 +112,11 @@ class Settings:
         may_bootstrap: Whether an empty server may bootstrap an ensemble.
         client: The plaintext address; port 0 selects a free port, and -1 disables the port.
         secure, client_tls: The TLS address and its settings, or None.
-        tick_time, session_min, session_max: A tick, and the range of session timeouts.
+        tick_time, session_min, session_max: The length of a tick, and the minimum and maximum
+            session timeout.
         per_host, per_port: The maximum number of connections from one address and to one port.
-        outstanding_max: The number of queued requests above which reading pauses.
+        outstanding_max: The number of queued requests above which the server stops reading from
+            busy connections.
         packet: The maximum size of a request, in bytes.
         keepalive: Whether client connections use TCP keepalive.
         words: The allowed four-letter commands.
@@ -123,7 +127,8 @@ class Settings:
         security: The settings for authentication and authorization.
         snapshot_count: `snapCount`, or 0 for the default.
         allows_ttl: Whether TTL nodes can be created.
-        container_interval, containers_per_minute: The rate at which expired nodes are deleted.
+        container_interval, containers_per_minute: The interval between checks for empty containers
+            and expired TTL nodes, and the maximum deletions per minute.
         enforces_quotas: Whether writes beyond a hard quota are rejected.
         metrics, admin: The addresses of the Prometheus endpoint and the admin server, or None.
         command_url: The path of the admin server's commands.
@@ -253,7 +258,11 @@ def make_settings(given: Mapping[str, str], folder: Path = Path()) -> Settings:
 
 
 def _data_directory(values: Values) -> Path:
-    """Return `dataDir`. Version 0.1 resolved a relative path against the directory of `zoo.cfg`."""
+    """Return the absolute path of `dataDir`.
+
+    A relative path starts at the working directory. Version 0.1 resolved the path against the
+    directory of `zoo.cfg`, so that location is used instead if it contains data.
+    """
     text = values.text("dataDir")
     if not text:
         raise ConfigurationError("dataDir is missing")

@@ -14,7 +14,7 @@ from shoal.zookeeper.settings import make_settings
 
 
 def server(**keys: Any) -> AbstractContextManager[RunningServer]:
-    """Run a server during the block. Its data is discarded on exit.
+    """Run a server for the duration of a `with` block, and discard its data on exit.
 
     Args:
         keys: Settings of `zoo.cfg`, such as `tickTime=100`.

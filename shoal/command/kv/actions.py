@@ -68,7 +68,7 @@ async def put(store: Client, options: argparse.Namespace) -> int:
 
 
 async def delete(store: Client, options: argparse.Namespace) -> int:
-    """Delete one or more keys and print their number; return 1 if no key was deleted."""
+    """Delete one key or a prefix, and print the number of deleted keys; return 1 if it is 0."""
     with report_if_slow("waiting for the store"):
         if options.prefix:
             count = await store.delete_all(options.name)
@@ -107,8 +107,8 @@ async def lock(store: Client, options: argparse.Namespace) -> int:
 async def _prepare_lock_key(store: Client, name: str) -> bytes | None:
     """Create the lock's persistent key; return the value to store while the command runs.
 
-    A key with an empty value shows the holder's name. A value that a user has stored is not
-    changed.
+    If the key's value is empty, the result is the client's name, which identifies the holder. The
+    result is None if a user has stored a value, so that the value is preserved, and for etcd.
     """
     if not store.url.startswith("shoal:"):  # etcd's locks use only the keys under the name
         return None

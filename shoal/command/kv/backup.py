@@ -51,7 +51,7 @@ _BINARY = re.compile(r"[\ud800-\udfff]|(?<=.)\x00", re.DOTALL)
 
 
 async def export(store: Client, options: argparse.Namespace) -> int:
-    """Print the keys at one revision."""
+    """Print the keys with the given prefix as JSON, all read at the same revision."""
     with report_if_slow("waiting for the store"):
         entries = await store.list(options.name)
     rows: list[dict[str, object]] = []
@@ -79,7 +79,7 @@ def _backend(store: Client) -> Any:
 
 
 async def _with_ttls(store: Client, entries: Sequence[Entry]) -> list[Entry]:
-    """Replace the lease of each key by its TTL, and leave out the keys that have expired."""
+    """Replace each entry's lease with the lease's TTL; omit entries whose lease has expired."""
     ttls: dict[str, float | None] = {}
     leases = iter({entry.owner for entry in entries if entry.owner})
     while some := list(islice(leases, AT_ONCE)):
@@ -110,7 +110,7 @@ def read_backup(name: str | None) -> list[Put]:
 
 
 def _put(row: Mapping[str, object]) -> Put:
-    """Return the command that writes a key of the file."""
+    """Return the `Put` command for one row of an export file."""
     match {"flags": 0, "ttl": None, **row}:
         case {
             "key": str(key),
@@ -124,7 +124,7 @@ def _put(row: Mapping[str, object]) -> Put:
 
 
 async def import_(store: Client, options: argparse.Namespace) -> int:
-    """Write the keys of the file; other keys are not changed."""
+    """Write the keys of an export file. Keys that the file does not contain are not changed."""
     blocking: list[str] = []
     if _is_etcd(store):
         _warn("etcd has no flags, imported without them", [p.key for p in options.puts if p.flags])
@@ -159,7 +159,7 @@ async def import_(store: Client, options: argparse.Namespace) -> int:
 
 
 def _check_keys(puts: Iterable[Put]) -> None:
-    """Reject the binary keys of an export from etcd, before anything is written."""
+    """Raise `Refused` if a key is binary, which is possible in an export from etcd."""
     for put in puts:
         if _BINARY.search(put.key):
             raise Refused(

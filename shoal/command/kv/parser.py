@@ -79,7 +79,7 @@ def add_store(parser: Parser) -> None:
 
 
 def store_url(text: str) -> str:
-    """Read a URL, or the address of a member."""
+    """Parse a store URL, or convert a member's `HOST:PORT` to a `shoal://` URL."""
     if "://" not in text:
         return f"shoal://{format_address(address(text))}"
     try:
@@ -90,7 +90,10 @@ def store_url(text: str) -> str:
 
 
 def read_credentials(options: argparse.Namespace) -> dict[str, Any]:
-    """Return the arguments of `connect`; only the store's own environment variables apply."""
+    """Return the credential arguments for `connect`.
+
+    `$SHOAL_KEY` is used only for `shoal://` URLs, and `$SHOAL_USER` only for etcd URLs.
+    """
     url, key, login = parse_url(options.at), options.key, options.user
     if url.scheme == "shoal" and key is None and (text := os.environ.get("SHOAL_KEY")):
         try:

@@ -15,9 +15,10 @@ WAITING_MAX = 1000
 
 
 class Freezable:
-    """A state machine that can be frozen, with the same interface.
+    """Wraps a state machine so that it can be frozen; the wrapper has the same interface.
 
-    While it is frozen, inputs are queued, as in the kernel's buffers, and no timer fires.
+    While the state machine is frozen, inputs are queued, as in the kernel's buffers, and no timer
+    fires.
     """
 
     def __init__(self, machine: Memberlist) -> None:
@@ -30,11 +31,11 @@ class Freezable:
         return None if self.is_frozen else self.machine.poll()
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` is due; never while frozen."""
+        """Return the time at which to call `handle_timeout`; None while frozen."""
         return None if self.is_frozen else self.machine.next_timeout()
 
     def stream_accepted(self, source: Address, now: float) -> int:
-        """Accept a connection, as a kernel does for a frozen process too."""
+        """Accept a connection even while frozen, as the kernel does for a stopped process."""
         return self.machine.stream_accepted(source, now)
 
     def freeze(self, _: float) -> None:
@@ -50,7 +51,10 @@ class Freezable:
             method(*args, now)
 
     def __getattr__(self, name: str) -> Callable[..., None]:
-        """Return any other input method; its last argument must be the time."""
+        """Return a wrapper for the input method `name` that queues calls while frozen.
+
+        The method's last argument must be the current time.
+        """
         method = getattr(self.machine, name)
 
         def give(*args: Any) -> None:

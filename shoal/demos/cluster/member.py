@@ -53,7 +53,7 @@ class Member:
 
     @property
     def machine(self) -> Memberlist:
-        """The state machine, for queries; a killed member keeps its last state."""
+        """The member's `Memberlist`, for reading state. A killed member keeps its last state."""
         assert self._driver is not None
         return self._driver.machine.machine
 

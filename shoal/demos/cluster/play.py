@@ -174,7 +174,10 @@ class Cluster:
         self.timeline.say(words)
 
     async def _wait_for_state(self, victim: Member, state: str, *, everybody: bool) -> None:
-        """Wait until all peers (any peer, without `everybody`) see a member in a given state."""
+        """Wait until the other running members see `victim` in `state`.
+
+        If `everybody` is false, one such member is enough.
+        """
         goals = {"dead": ("dead", "gone")}.get(state, (state,))
 
         def is_seen() -> bool:

@@ -102,7 +102,10 @@ class Timeline:
                 self._show(observer, "failed", f"a stream with {format_address(source)}", 0, reason)
 
     def _show(self, observer: str, news: str, name: str, incarnation: int, why: str) -> None:
-        """Print a change when first reported, and later the time it took to reach all members."""
+        """Print a change when it is first reported.
+
+        For a failure or a leave, also print how long the change took to reach all members.
+        """
         key = (news, name, incarnation)
         now = self._clock()
         if key not in self._news:

@@ -29,7 +29,7 @@ def flattened(coordinates: list[Coordinate]) -> list[list[float]]:
 
 
 def typical(simulation: Simulation) -> int:
-    """Of the half of the nodes farthest from node 0, return the node with the median error."""
+    """Return the node with the median error among the half of the nodes farthest from node 0."""
     coordinates, model = simulation.coordinates, simulation.model
     known = [i for i in range(1, model.size) if not isnan(model.truth(0, i))]
     others = sorted(known or [1], key=lambda i: model.truth(0, i))

@@ -34,7 +34,7 @@ Curve = list[tuple[int, float]]
 
 
 def read_matrix(path: Path, unit: str | None = None) -> Matrix:
-    """Read a matrix from a text file in any common format; the default unit is milliseconds."""
+    """Read a matrix from a file in a format of `parse_matrix`; the default unit is milliseconds."""
     data = path.read_bytes()
     return (
         parse_matrix(data)
@@ -46,7 +46,7 @@ def read_matrix(path: Path, unit: str | None = None) -> Matrix:
 def run(
     model: LatencyModel, config: Config, rounds: int, seed: int, report: Callable[[int], None]
 ) -> tuple[Simulation, Curve]:
-    """Run one profile; return the simulation and the median error after chosen rounds.
+    """Run one profile; return the simulation and its median error at sampled rounds.
 
     Args:
         model: The latency model.
@@ -69,7 +69,7 @@ def run(
 
 
 def report(name: str, simulation: Simulation, rounds: int) -> tuple[str, ...]:
-    """Return one row of the table, under `HEADS`."""
+    """Return a profile's row of the table, with the columns of `HEADS`."""
     model = simulation.model
     errors = relative_errors(simulation.coordinates, model)
     nearest = ranking(simulation.coordinates, model)

@@ -73,7 +73,7 @@ class Maintenance:
         return encoded(response)
 
     async def health(self, message: bytes, caller: Caller) -> bytes:  # noqa: ARG002
-        """Report to gRPC's health protocol whether requests are served: 1 is serving, 2 is not."""
+        """Serve a gRPC health check: SERVING (1) if a leader is known, else NOT_SERVING (2)."""
         return b"\x08\x01" if self._backend.node.raft.leader else b"\x08\x02"
 
     async def defragment(self, message: bytes, caller: Caller) -> bytes:  # noqa: ARG002

@@ -90,7 +90,10 @@ class State:
         return bytes(msgpack.packb(parts))
 
     def restore(self, exported: bytes, store: Store) -> None:
-        """Replace the whole state; watches continue."""
+        """Replace the whole state with the result of `export` and with `store`.
+
+        Open watches continue on the new state.
+        """
         parts = msgpack.unpackb(exported)
         self.users = Users.restore(parts["users"])
         self.peer_urls = {id_: tuple(urls) for id_, urls in parts["peer_urls"]}

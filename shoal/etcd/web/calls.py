@@ -120,7 +120,10 @@ class Call:
             await self._arrived.wait()
 
     async def send(self, message: bytes) -> None:
-        """Send a message; wait until most of the earlier messages have been sent."""
+        """Send a message.
+
+        If the message has to be queued, wait until the stream's queue is empty.
+        """
         self._connection.sender.send(self._stream, _framed(message), head=self._head())
         if self._stream.waiting:
             self._with_room = event = asyncio.Event()

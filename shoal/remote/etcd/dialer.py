@@ -19,7 +19,7 @@ class MissingExtra(Refused, ImportError):
 
 @contextmanager
 def needs_extra() -> Iterator[None]:
-    """Explain a failed import of `grpcio` or `protobuf`."""
+    """Convert a failed import of `grpcio` or `protobuf` to `MissingExtra`."""
     try:
         yield
     except ModuleNotFoundError as error:

@@ -1,7 +1,8 @@
 """The endpoints of an etcd cluster: failover, authentication, and retries.
 
-Requests go to one endpoint, which has completed a linearizable read since its last failure. A write
-is retried only if the error proves that etcd did not propose the write.
+All requests go to the current endpoint. An endpoint becomes current only if it has completed a
+linearizable read since its last failure. A write is retried only if the error proves that etcd did
+not propose the write.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ from shoal.remote.inline import is_inline, move_to_loop
 
 LOGGER = logging.getLogger("shoal.remote")
 
-#: The timeout in seconds for the first attempt of a retryable request; later attempts get longer.
+#: The timeout in seconds for the first attempt of a retryable request. The timeout doubles after
+#: each attempt that times out.
 ATTEMPT_TIME: Final = 1.0
 
 #: The timeout of a write in seconds. By default, etcd itself times out after 7 seconds.
@@ -55,10 +57,10 @@ KEEP_ALIVE: Final = Method("/etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAli
 TIME_TO_LIVE: Final = Method("/etcdserverpb.Lease/LeaseTimeToLive", pb.LeaseTimeToLiveResponse)
 AUTHENTICATE: Final = Method("/etcdserverpb.Auth/Authenticate", pb.AuthenticateResponse)
 
-#: A linearizable read that costs little.
+#: A cheap linearizable read, which checks that an endpoint has a quorum.
 PROBE: Final[bytes] = pb.RangeRequest(key=b"shoal", count_only=True).SerializeToString()
 
-#: Makes a member without a leader reject requests and end watches.
+#: The gRPC metadata that makes an etcd member without a leader reject requests and end watches.
 _REQUIRE_LEADER: Final[Metadata] = (("hasleader", "true"),)
 
 #: The status codes with which etcd rejects a request because of its content.
@@ -153,7 +155,8 @@ class Endpoints:
 
         Raises:
             RpcError: etcd has rejected the request.
-            NoAnswer: The request was not applied.
+            NoAnswer: The timeout has expired. If `is_repeatable` is false, the request was not
+                applied.
             OutcomeUnknown: The request cannot be retried safely, and may have been applied.
         """
         now = time.monotonic if is_inline() else asyncio.get_running_loop().time
@@ -273,7 +276,7 @@ class Endpoints:
         link.metadata = (*_REQUIRE_LEADER, ("token", token))
 
     async def check(self) -> None:
-        """Probe the current endpoint, and replace it if it fails."""
+        """Probe the current endpoint, and fail over to another endpoint if the probe fails."""
         with suppress(RpcError, NoAnswer, Refused):
             await self.call(RANGE, PROBE, is_repeatable=True)
 

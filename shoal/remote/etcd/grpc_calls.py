@@ -1,8 +1,9 @@
 """Unary calls of `grpcio` with less overhead than its public wrappers.
 
 The wrappers create several objects for each call, and `grpc.aio` also creates a task. That costs 15
-to 25 % of the CPU time of a small request, so the callers here use the Cython channel directly. Its
-interface is private: each caller checks it once, and uses the public API if it has changed.
+to 25 % of the CPU time of a small request, so the callers here use the Cython channel directly.
+That channel's interface is private. Each caller therefore checks the interface once, and falls back
+to the public API if the interface has changed.
 """
 
 from __future__ import annotations
@@ -79,7 +80,10 @@ def _run_batch(
 
 @cache
 def _can_run_batch() -> bool:
-    """Return whether `_run_batch` works, by a call that fails because its channel is closed."""
+    """Return whether `_run_batch` works with the installed `grpcio`.
+
+    The check makes a call on a closed channel, which must raise `ValueError`.
+    """
     channel = grpc.insecure_channel("localhost")
     channel.close()
     with suppress(AttributeError, TypeError):
@@ -98,7 +102,7 @@ class BlockingCaller:
         self._is_direct = _can_run_batch()
 
     async def call(self, path: str, request: bytes, metadata: Metadata, timeout: float) -> bytes:
-        """Call a method without suspending; see `Channel.call`."""
+        """Call a method, blocking the thread until the response arrives; see `Channel.call`."""
         try:
             if self._is_direct:
                 return _run_batch(self._channel, path, request, metadata, timeout)

@@ -23,8 +23,8 @@ from shoal.remote.etcd.grpc_calls import CHANNEL_CLOSED, AsyncCaller, BlockingCa
 from shoal.remote.etcd.transport import Metadata, RpcError, Stream
 from shoal.remote.inline import is_inline
 
-#: The maximum response size in bytes. Listings are paged, but a watch response has up to 1,000
-#: revisions.
+#: The maximum response size in bytes. The limit is high because one watch response may contain up
+#: to 1,000 revisions. Listings are paged, and so stay small.
 RESPONSE_MAX: Final = 2**31 - 1
 
 #: The maximum number of stream messages queued for the event loop.

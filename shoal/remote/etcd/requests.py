@@ -143,7 +143,7 @@ def compare(check: Check) -> Any:
 
 
 def walk(command: object) -> Iterator[object]:
-    """Yield a command's operations at all levels."""
+    """Yield a command's operations, including the operations of nested transactions."""
     if isinstance(command, Txn):
         for operation in (*command.then, *command.otherwise):
             yield from walk(operation)
@@ -152,7 +152,10 @@ def walk(command: object) -> Iterator[object]:
 
 
 def conditions(operation: object) -> Iterator[Check]:
-    """Yield an operation's conditions. If a condition fails, the whole transaction is rejected."""
+    """Yield the conditions of an operation as `Check` objects.
+
+    If a condition fails, the whole transaction is rejected.
+    """
     if isinstance(operation, Check):
         yield operation
     elif isinstance(operation, Put | Delete):
@@ -171,7 +174,8 @@ class TxnBuilder:
     """Builds the request for a transaction.
 
     etcd has no conditions on single operations. A branch with such conditions becomes a nested
-    transaction, which runs the branch if all conditions hold, and otherwise reads the keys.
+    transaction, which runs the branch if all conditions hold, and otherwise reads the keys of the
+    failed conditions.
 
     Attributes:
         leases: A lease for each TTL in milliseconds.
@@ -184,7 +188,7 @@ class TxnBuilder:
         self.absent: set[str] = set()
 
     def build(self, txn: Txn) -> Any:
-        """Return the request."""
+        """Return the `TxnRequest` message for `txn`."""
         return pb.TxnRequest(
             compare=[compare(each) for each in txn.when],
             success=self._branch(txn.then),

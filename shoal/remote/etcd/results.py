@@ -51,7 +51,7 @@ def record(kv: Any) -> Record:
 
 
 def event(message: Any) -> Event:
-    """Return the event of a watch."""
+    """Convert etcd's watch `Event` message to a `kvstore` event."""
     entry = make_entry(record(message.kv))
     if message.type:
         return Event("delete", entry.key, entry.mod_revision, None, None, Cause.COMMAND)
@@ -93,7 +93,7 @@ def put_result(put: Put, lease: int, response: Any, revision: int) -> PutOk:
 
 
 class TxnReader:
-    """Reads the response to a request of `TxnBuilder`.
+    """Converts etcd's response to a request that `TxnBuilder` has built.
 
     Args:
         leases: The lease for each TTL in milliseconds.

@@ -81,7 +81,10 @@ class EtcdStore(RemoteStore):
         self._endpoints.close()
 
     async def _monitor(self) -> None:
-        """Detect an endpoint that fails silently, which a watch would never notice."""
+        """Periodically probe an idle endpoint, and maintain the watch stream.
+
+        Without the probe, a watch would never detect an endpoint that has failed silently.
+        """
         while True:
             responses = self._endpoints.responses
             await asyncio.sleep(CHECK_INTERVAL)
@@ -182,7 +185,11 @@ class EtcdStore(RemoteStore):
             selection = evolve(selection, after=found.next, revision=found.revision)
 
     async def select(self, selection: Range, *, stale: bool = False) -> tuple[Sequence[Entry], int]:
-        """Read a selection in pages, all at one revision; start again after a compaction."""
+        """Read a selection in pages, all at one revision.
+
+        If that revision is compacted during the read, the read restarts at the current revision,
+        unless the selection specifies a revision.
+        """
         if selection.sort != "key" or selection.max_bytes is not None:
             return await super().select(selection, stale=stale)
         for _ in range(ATTEMPTS - 1):
@@ -227,7 +234,10 @@ class EtcdStore(RemoteStore):
             raise StoreRefused(error.text, results.refusal(None, error)) from None
 
     def line_prefix(self, kind: str, name: str) -> str:
-        """Return the prefix of etcd's own recipe for a lock or an election."""
+        """Return the key prefix under which the contenders for `name` queue.
+
+        Locks and elections use the same prefix as etcd's own recipes.
+        """
         if kind in {"semaphore", "barrier"}:
             return f"{name}.{kind}/"
         return f"{name}/"
@@ -240,7 +250,7 @@ class EtcdStore(RemoteStore):
         return int((await self._checked(endpoints.GRANT, request)).ID)
 
     async def open_session(self, ttl: float, name: str) -> str:
-        """Grant a lease with a TTL in whole seconds. etcd does not store a session name."""
+        """Grant a lease, with `ttl` rounded up to whole seconds. `name` is ignored."""
         del name
         return requests.session_of(await self._grant(round(ttl * 1000)))
 

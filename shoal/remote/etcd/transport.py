@@ -45,7 +45,11 @@ class Channel(Protocol):
     def stream(
         self, path: str, metadata: Metadata, receive: Callable[[bytes | RpcError], None]
     ) -> Stream:
-        """Open a stream. `receive` gets each message and then an error, on the running loop."""
+        """Open a stream.
+
+        `receive` is called on the running event loop with each message, and finally with the
+        `RpcError` that ended the stream.
+        """
 
     def close(self) -> None:
         """Close the connection; calls in flight fail."""

@@ -25,7 +25,8 @@ WATCH: Final = "/etcdserverpb.Watch/Watch"
 #: Seconds for which a subscription without a reader is kept.
 IDLE_TIME: Final = 5.0
 
-#: A subscription's event buffer size in bytes. A slower reader continues from etcd's history.
+#: The maximum size of a subscription's event buffer, in bytes. If the buffer overflows, the
+#: subscription is cancelled, and the reader resumes from etcd's history.
 BUFFER_MAX: Final = 16 << 20
 
 _PROGRESS: Final[bytes] = pb.WatchRequest(progress_request={}).SerializeToString()
@@ -66,7 +67,7 @@ class Subscription:
             timer.cancel()
 
     def wake(self) -> None:
-        """End `wait`."""
+        """Wake the task that is blocked in `wait`."""
         if self._waiter is not None:
             resolve(self._waiter)
 
@@ -108,7 +109,10 @@ class WatchStream:
         return subscription
 
     def park(self, subscription: Subscription, position: int) -> None:
-        """Keep a subscription whose reader has received all events up to `position`."""
+        """Keep a subscription for reuse by `resume`, for `IDLE_TIME` seconds.
+
+        The subscription's reader has received all events up to the revision `position`.
+        """
         idle = self._idle.setdefault((subscription.selection, position), [])
         idle.append((subscription, self._loop.time() + IDLE_TIME))
 
@@ -122,14 +126,14 @@ class WatchStream:
         return subscription
 
     def cancel(self, subscription: Subscription) -> None:
-        """End a subscription; its buffered events stay."""
+        """End a subscription. Its buffered events can still be taken."""
         subscription.end = subscription.end or RpcError("CANCELLED", "the watch was cancelled")
         if subscription.id is not None and self._active.pop(subscription.id, None) is not None:
             cancel = pb.WatchRequest(cancel_request={"watch_id": subscription.id})
             self._stream.send(cancel.SerializeToString())
 
     def maintain(self) -> None:
-        """End the subscriptions that have no reader, and request the progress of the others."""
+        """Cancel subscriptions that have been idle too long, and request a progress report."""
         now = self._loop.time()
         for key, idle in tuple(self._idle.items()):
             while idle and idle[0][1] <= now:

@@ -23,7 +23,7 @@ _OPERATIONS: Final[dict[int, str]] = {
     Op.SET_ACL: "setAcl",
 }
 
-#: The type of the first result of a multi that failed.
+#: The encoded result type (-1) with which the response to a failed multi begins.
 _FAILED: Final = b"\xff\xff\xff\xff"
 
 

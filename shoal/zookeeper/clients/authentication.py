@@ -15,11 +15,12 @@ from cryptography import x509
 from shoal.zookeeper.settings import Security
 from shoal.zookeeper.state.access import FORMER_X509, SUPER, digest_of
 
-#: The maximum number of identities of a connection, and the maximum length of a user name. The
-#: identities are part of every log entry that the connection writes.
+#: The maximum number of identities of a connection, and the maximum length of a `digest` identity.
+#: The limits are needed because every log entry that a connection writes contains its identities.
 IDENTITIES_MAX, USER_SIZE_MAX = 256, 4096
 
-#: The attributes that Java writes by name. It writes all others as an OID and hexadecimal DER.
+#: The attributes of a certificate subject that Java writes by name. Java writes every other
+#: attribute as an OID and hexadecimal DER.
 _KEYWORDS: Final = frozenset({"CN", "C", "L", "ST", "O", "OU", "STREET", "DC", "UID"})
 
 

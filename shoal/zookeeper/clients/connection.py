@@ -30,8 +30,8 @@ from shoal.zookeeper.wire.requests import CHANGES, NODE_READS, Op
 #: Seconds in which a client has to complete its handshake.
 HANDSHAKE_TIMEOUT: Final = 10.0
 
-#: The minimum time in seconds for which a server in an ensemble tries to commit a handshake. Above
-#: this minimum, the limit is half of the session timeout, so that the client can still try another
+#: The minimum timeout in seconds for committing a handshake in an ensemble. The timeout is half of
+#: the requested session timeout if that is longer, which leaves the client time to try another
 #: server.
 COMMIT_TIMEOUT_MIN: Final = 2.0
 
@@ -41,7 +41,8 @@ CATCH_UP_TIMEOUT: Final = 1.0
 #: Bytes of queued requests above which the server stops reading from the client.
 QUEUED_SIZE_MAX: Final = 4 << 20
 
-#: The number of requests, and their total size in bytes, at which a batch is closed.
+#: The maximum number of write requests in a batch, and the total size in bytes at which no further
+#: request is added to the batch.
 BATCH_MAX, BATCH_SIZE_MAX = 1000, 1 << 20
 
 _HEAD: Final = struct.Struct(">ii")
@@ -137,15 +138,19 @@ class Connection(asyncio.Protocol):
             sessions.copy.zookeeper.watches.forget(session)
 
     def pause_writing(self) -> None:
-        """Hold back requests while the client does not read its responses."""
+        """Stop processing requests, because the client is not reading its responses."""
         self._has_room.clear()
 
     def resume_writing(self) -> None:
-        """Continue with the requests."""
+        """Resume processing requests."""
         self._has_room.set()
 
     def close(self) -> None:
-        """Close the connection after flushing output, including the `closeSession` response."""
+        """Close the connection after flushing its output.
+
+        The call does nothing while a `closeSession` request is in progress, so that the client
+        still receives the response.
+        """
         if not self._is_leaving:
             self._transport.close()
 
@@ -178,7 +183,11 @@ class Connection(asyncio.Protocol):
             self._buffer, self._needed = bytearray(data[at:]), 4 + size
 
     def _take(self, packet: bytes) -> None:
-        """Respond to a request immediately if it needs no waiting; otherwise queue it."""
+        """Handle one request.
+
+        A request that the local replica can serve gets an immediate response if no earlier request
+        is in progress and the socket is writable. Every other request is queued.
+        """
         self.traffic.ask()
         client = self._client
         if client is not None:
@@ -230,7 +239,7 @@ class Connection(asyncio.Protocol):
         return packet
 
     async def _answer_next(self, asker: Asker) -> bool:
-        """Respond to the next requests; return whether the connection stays open."""
+        """Respond to the next request or write batch; return whether to keep the connection."""
         xid, op = _HEAD.unpack_from(self._queue[0])
         self._sessions.heard(self._grant.session)  # a throttled client cannot ping
         if op != Op.AUTH and not self._authentication.is_sufficient:
@@ -377,7 +386,7 @@ class Connection(asyncio.Protocol):
     # --- responses
 
     def notify(self, event: WatchedEvent) -> None:
-        """Send an event."""
+        """Send a watch event to the client."""
         head = _EVENT.pack(-1, -1, 0, event.type, _CONNECTED)
         self.traffic.sent += 1
         self._transport.write(_framed(head + pack_text(event.path)))

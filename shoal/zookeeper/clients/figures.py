@@ -112,7 +112,7 @@ class Figures:
 
 
 def _files() -> dict[str, float]:
-    """Return the number of open file descriptors, if available, and their limit."""
+    """Return the metrics for the file descriptor limit and, if known, the open descriptors."""
     found: dict[str, float] = {}
     with suppress(OSError):
         found["open_file_descriptor_count"] = sum(1 for _ in Path("/proc/self/fd").iterdir())

@@ -121,7 +121,7 @@ _PAGES: Final[dict[str, Callable[[Figures], dict[str, Any]]]] = {
     "watches_by_path": lambda figures: {"path_to_session_ids": figures.sessions.watchers()},
 }
 
-#: The commands that are also served without a leader.
+#: The commands that the server serves even while it has no leader.
 _ALWAYS: Final = frozenset({"configuration", "environment", "ruok"})
 
 #: The four-letter aliases of some commands.

@@ -1,4 +1,4 @@
-"""The sessions of the clients that are connected to one server, and its periodic work."""
+"""The sessions of one server's clients, and the server's periodic housekeeping."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ QUOTA_PAUSE: Final = 60.0
 #: Seconds for which a server without a leader keeps its client connections open.
 LEADERLESS: Final = 2.0
 
-#: Seconds that a handshake waits for the leader to raise the version of the state.
+#: Seconds that a handshake waits for the leader to upgrade the replicated state to `VERSION`.
 UPGRADE_TIMEOUT: Final = 1.5
 
 #: The minimum seconds between two log lines about the same kind of rejected client.
@@ -73,7 +73,7 @@ class Client(Protocol):
         """The client's identities."""
 
     def notify(self, event: WatchedEvent) -> None:
-        """Send an event."""
+        """Send a watch event to the client."""
 
     def close(self) -> None:
         """Close the connection."""
@@ -85,8 +85,8 @@ class Grant(NamedTuple):
     Attributes:
         session: The session's ID.
         timeout: The session timeout in milliseconds.
-        connected_at: The zxid of the handshake. It fences the connection's writes: they fail once
-            the session has a later handshake.
+        connected_at: The zxid of the handshake. This zxid is a fencing token: the connection's
+            writes fail once the session has completed a later handshake.
     """
 
     session: int
@@ -103,11 +103,11 @@ class Sessions:
 
     Attributes:
         clients: The connections, by session.
-        handshakes: The connections that wait for a session.
+        handshakes: The connections whose handshake is in progress.
         hosts: The number of connections from each address.
         ports: The number of connections to each port.
-        queued: The number of requests that wait in all connections.
-        past: The traffic of connections that have ended.
+        queued: The number of requests that are queued on all connections.
+        past: The total traffic of closed connections.
     """
 
     def __init__(self, node: ZookeeperNode, settings: Settings) -> None:
@@ -162,7 +162,7 @@ class Sessions:
 
     @property
     def is_serving(self) -> bool:
-        """Whether the server has a leader, or lost its leader less than `LEADERLESS` ago."""
+        """Whether the server has a leader, or had one in the last `LEADERLESS` seconds."""
         return self._has_leader or self._loop.time() - self._had_leader_at < LEADERLESS
 
     @property
@@ -171,12 +171,15 @@ class Sessions:
 
     @property
     def accepts_handshakes(self) -> bool:
-        """Whether a new client should wait for this server instead of trying another server."""
+        """Whether the server accepts handshakes, which requires a leader or standalone mode."""
         return self._has_leader or not self._settings.members
 
     @property
     def request_size_max(self) -> int:
-        """The maximum size of a request; servers of version 1 support only the default."""
+        """The maximum size of a request in bytes.
+
+        While the state has version 1, the size is limited to the default, `PACKET_SIZE_MAX`.
+        """
         size = self._settings.packet
         return size if self.copy.version > 1 else min(size, PACKET_SIZE_MAX)
 
@@ -195,10 +198,10 @@ class Sessions:
         await self.node.until(lambda: self.zxid >= zxid)
 
     async def wait_for_upgrade(self) -> None:
-        """Wait for the upgrade to the latest state version, if all servers support it.
+        """Wait for the upgrade to the latest state version, if all servers support that version.
 
-        The wait is bounded, because the leader may not know a failed server's version even if this
-        server does.
+        The wait ends after `UPGRADE_TIMEOUT` seconds, because the leader may not know a failed
+        server's version even if this server does.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(UPGRADE_TIMEOUT):
@@ -207,14 +210,17 @@ class Sessions:
                 )
 
     async def open(self, timeout: int) -> tuple[Grant, bytes]:
-        """Begin a session with a timeout in milliseconds; return it with its password."""
+        """Open a session; return its grant and its password. `timeout` is in milliseconds."""
         password = token_bytes(16)
         timeout = max(1, self._settings.session_min, min(timeout, self._settings.session_max))
         zxid, (session, timeout) = await self.node.run(OPEN, timeout, password)
         return Grant(session, timeout, zxid), password
 
     async def attach(self, session: int, password: bytes) -> Grant | None:
-        """Move a session to this server; return None if it has expired."""
+        """Move a session to this server.
+
+        Return None if the session has expired or the password is wrong.
+        """
         zxid, timeout = await self.node.run(ATTACH, session, password, self.node.name)
         return Grant(session, timeout, zxid) if timeout else None
 
@@ -268,7 +274,11 @@ class Sessions:
             self._configure()
 
     def send_events(self) -> None:
-        """Send all pending events. Call this before a response that reveals their changes."""
+        """Send all pending watch events.
+
+        Call this method before sending a response, so that a client receives an event before any
+        response that reflects the change.
+        """
         watches = self.copy.zookeeper.watches
         for session in watches.waiting:
             client = self.clients.get(session)
@@ -334,7 +344,10 @@ class Sessions:
             )
 
     def _propose(self, kind: int, *fields: object) -> asyncio.Task[None]:
-        """Replicate a request in the background. After a failure, a later round proposes again."""
+        """Replicate a request in a background task, and return the task.
+
+        A failure is only logged, because the periodic work proposes a new request later.
+        """
 
         async def propose() -> None:
             try:
@@ -348,7 +361,7 @@ class Sessions:
         return task
 
     def _configure(self) -> None:
-        """As the leader, upgrade the state and publish the list of servers, if that is due."""
+        """On the leader, propose `CONFIGURE` if the state version or server list is outdated."""
         if self.node.has_ended or not self.node.leads or self._configuring in self._proposals:
             return
         if self.copy.version < VERSION:
@@ -369,7 +382,7 @@ class Sessions:
             self._propose(EXPIRE, _wall(), *([limit] if self.copy.version > 1 else []))
 
     def _check_quotas(self, now: float) -> None:
-        """Warn about each soft quota that is newly exceeded."""
+        """Warn about each soft quota that has become exceeded since the last check."""
         if now - self._quotas_checked_at < QUOTA_PAUSE:
             return
         self._quotas_checked_at = now

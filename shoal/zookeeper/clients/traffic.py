@@ -20,7 +20,7 @@ class Traffic:
         began: When the counting began, in seconds since the epoch.
         last_request: The header of the latest request: its xid and its type.
         last_zxid, last_latency, last_answered_at: The zxid of the latest response, its
-            latency, and its time by `perf_counter`.
+            latency, and the `perf_counter` value at which the response was sent.
     """
 
     __slots__ = (

@@ -1,5 +1,5 @@
 """The parts of `shoal.zookeeper.settings`.
 
-`table` lists every setting, `values` reads them from `zoo.cfg`, `keystores` reads key stores and
-trust stores, and `tls` builds TLS contexts from those.
+`table` lists every setting, `values` reads the settings from `zoo.cfg`, `keystores` reads key
+stores and trust stores, and `tls` builds TLS contexts from those stores.
 """

@@ -36,7 +36,7 @@ class KeyStore:
     Attributes:
         setting: The name of the setting, such as `ssl.keyStore`.
         path: The file.
-        password: Its password; "" if it has none.
+        password: The file's password; "" if the file has no password.
     """
 
     setting: str
@@ -108,7 +108,11 @@ def _read_jks(data: bytes, password: str) -> tuple[PrivateKeyTypes | None, list[
 
 
 def _decrypt_jks_key(der: bytes, secret: bytes) -> PrivateKeyTypes:
-    """Decrypt SEQUENCE { algorithm, OCTET STRING { salt, key XOR a SHA-1 stream, checksum } }."""
+    """Decrypt the private key of a JKS entry.
+
+    `der` has the structure `SEQUENCE { algorithm, OCTET STRING { salt, encrypted key, checksum }
+    }`. The encrypted key is the key XORed with a SHA-1 stream.
+    """
     body, _ = _der_value(der)
     _, rest = _der_value(body)
     protected, _ = _der_value(rest)

@@ -42,7 +42,7 @@ class ClientTls:
     reloads: bool
 
     def context(self) -> ssl.SSLContext:
-        """Return the context.
+        """Return the TLS context for `secureClientPort`.
 
         Raises:
             CannotStart: A file or a cipher suite cannot be used.
@@ -61,7 +61,10 @@ class QuorumTls:
     trusted: KeyStore
 
     def credentials(self) -> ssl.SSLContext | tuple[str, str, str]:
-        """Return a node's `tls` argument: file paths if they are reloadable, else a context.
+        """Return the value for a node's `tls` argument.
+
+        The value is a tuple of file paths if the files are unencrypted PEM, so that the node can
+        reload the files. Otherwise the value is an `SSLContext`.
 
         Raises:
             CannotStart: A file cannot be used.

@@ -17,12 +17,14 @@ PORT_MAX: Final = 65_535
 #: The prefix of ZooKeeper's system properties, which is optional in `zoo.cfg`.
 _PREFIX: Final = "zookeeper."
 
-#: Unknown keys with these prefixes are logged instead of rejected: plugins define their own.
+#: Unknown keys with these prefixes are logged instead of rejected, because plugins define such
+#: keys.
 _EXTENSIBLE: Final = (_PREFIX, "admin.", "metricsProvider.", "ssl.quorum.")
 
 
-#: ZooKeeper ignores prefixed keys in `zoo.cfg`. This server honours prefixed keys, except for the
-#: keys listed here, which would grant access that the same file does not grant in ZooKeeper.
+#: ZooKeeper ignores keys with the prefix `zookeeper.` in `zoo.cfg`. This server applies such keys,
+#: except for the keys that match this pattern. Those keys would grant access that the same file
+#: does not grant in ZooKeeper.
 _GRANTING: Final = re.compile(r"zookeeper\.(skipACL|admin\..*|.*\.super(Digest|User))")
 
 
@@ -46,7 +48,7 @@ def read_properties(text: str) -> dict[str, str]:
 
 
 def read_text(path: Path) -> str:
-    """Return the content of a text file in any common encoding.
+    """Return the content of a text file after detecting its encoding.
 
     Raises:
         ConfigurationError: The file cannot be read.
@@ -77,7 +79,7 @@ def system_properties(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def parse_int(key: str, text: str) -> int:
-    """Return a decimal or hexadecimal number; the error names `key`."""
+    """Parse a decimal or hexadecimal integer; raise a `ConfigurationError` that names `key`."""
     try:
         return int(text, 16 if text.lower().startswith("0x") else 10)
     except ValueError:
@@ -107,7 +109,7 @@ class Values:
         self.add(given)
 
     def add(self, given: Mapping[str, str]) -> None:
-        """Add keys and values."""
+        """Check the given settings against the table, and store the supported settings."""
         for key, value in given.items():
             name = key.removeprefix(_PREFIX)
             setting = find_setting(name)
@@ -134,11 +136,11 @@ class Values:
         return {key: value for key, value in self._supported.items() if key.startswith(prefix)}
 
     def words(self, key: str) -> tuple[str, ...]:
-        """Return a comma-separated list."""
+        """Return the items of a setting whose value is a comma-separated list."""
         return tuple(self.text(key).replace(",", " ").split())
 
     def number(self, key: str, default: int, *, least: int = -1) -> int:
-        """Return a number; -1, where allowed, selects the default."""
+        """Return an integer setting of at least `least`; an absent key or -1 gives `default`."""
         text = self.text(key)
         value = parse_int(key, text) if text else default
         if value < least:
@@ -160,7 +162,11 @@ class Values:
         return text == "true" if text else default
 
     def path(self, key: str) -> Path | None:
-        """Return a path to read: relative to the working directory, or else to `zoo.cfg`."""
+        """Return the path in a setting, or None if the key is absent.
+
+        A relative path starts at the working directory. If the path exists only relative to the
+        directory of `zoo.cfg`, that location is used instead.
+        """
         text = self.text(key)
         if not text:
             return None

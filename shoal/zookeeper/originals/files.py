@@ -63,7 +63,7 @@ def read_directories(
     """Return the tree in a `dataDir` and, if there is a separate one, a `dataLogDir`.
 
     Args:
-        directories: The directories.
+        directories: The `dataDir`, followed by the `dataLogDir` if there is one.
         snapshot_only: Whether to accept a snapshot without any transaction log.
         skip_digest: Whether to accept a tree that differs from ZooKeeper's digest.
 
@@ -233,7 +233,7 @@ def _transactions(path: Path, report: list[str]) -> Iterator[tuple[Transaction, 
 
 
 def _has_record(data: bytes, start: int, end: int) -> bool:
-    """Return whether the data ends with a valid record, which rules out a torn write."""
+    """Return whether `data[start:end]` ends with a valid record, which rules out a torn write."""
     for match in re.compile(rb"(?=\0\0\0\0(....)(....))", re.DOTALL).finditer(data, start, end):
         body = match.start() + 12
         if body + int.from_bytes(match[2], "big") + 1 == end and body + 1 < end:

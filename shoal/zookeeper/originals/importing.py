@@ -1,6 +1,6 @@
 """`shoal zookeeper import`: creates a server's data directory from an Apache ZooKeeper's files.
 
-A temporary single server writes the tree to its log. Servers that join later copy the log.
+A temporary standalone server writes the tree to its Raft log. Servers that join later copy the log.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from shoal.zookeeper.state.loading import encode_tree
 from shoal.zookeeper.state.replica import IMPORT
 from shoal.zookeeper.wire.requests import REQUEST_SIZE_LIMIT, Acl
 
-#: Bytes of the tree in one entry of the log.
+#: The maximum number of bytes of the encoded tree in one log entry.
 ENTRY_SIZE: Final = 2 << 20
 
 #: The timeout in seconds for each entry, including the last entry, which builds the whole tree.
@@ -78,7 +78,7 @@ async def import_directory(
 
 
 def _warnings(tree: Tree, settings: Settings) -> Iterator[str]:
-    """Yield a line for each kind of node that clients will not be able to use as before."""
+    """Yield warnings about oversized nodes and about ACL schemes that match no client."""
     unsupported: dict[str, list[str]] = {}
     for path, node in tree.nodes.items():
         size = len(node.data or b"")
@@ -128,7 +128,7 @@ def _persistent_nodes(tree: Tree, zxid: int) -> Iterator[tuple[str, Node, Acl]]:
 
 
 async def _write(data: bytes, settings: Settings) -> None:
-    """Write the state to a temporary directory, and rename that once it is complete."""
+    """Write the state to a temporary directory, then rename the directory to its final name."""
     partial = settings.state_directory.with_suffix(".importing")
     shutil.rmtree(partial, ignore_errors=True)
     async with ZookeeperNode(

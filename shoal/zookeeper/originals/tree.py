@@ -1,8 +1,8 @@
-"""The data tree of an Apache ZooKeeper, and the effect of each logged transaction on it.
+"""The data tree of an Apache ZooKeeper server, and the replay of logged transactions.
 
 ZooKeeper writes a snapshot while the tree changes, so a snapshot contains an arbitrary part of the
 transactions after the zxid in its name. Transactions record resulting values, not deltas, so
-replaying all of them produces the correct tree.
+replaying all of those transactions produces the correct tree.
 
 Source: ZooKeeper DataTree.java (processTxn), DigestCalculator.java, zookeeper.jute.
 """
@@ -58,7 +58,7 @@ class Znode:
 
     @property
     def lifetime(self) -> int:
-        """`CONTAINER`, the time to live in milliseconds, or 0."""
+        """`CONTAINER` for a container, the TTL in milliseconds for a TTL node, otherwise 0."""
         if self.owner == _CONTAINER_OWNER:
             return CONTAINER
         return self.owner & TTL_MAX if self.owner & ~TTL_MAX == _TTL_OWNER else 0
@@ -74,7 +74,7 @@ class Tree:
     """All nodes by path.
 
     Attributes:
-        zxid: The last transaction that was applied.
+        zxid: The zxid of the last transaction that was applied.
         digest: The digest that ZooKeeper recorded for this state; None if there is none.
     """
 
@@ -115,7 +115,7 @@ class Tree:
             self.digest = None
 
     def read_digest(self, fields: Reader) -> None:
-        """Record a digest, if its version is known."""
+        """Read a digest from `fields` into `digest`; an unknown digest version gives None."""
         version, digest = fields.int(), fields.long()
         self.digest = digest if version == _DIGEST_VERSION else None
 

@@ -48,14 +48,14 @@ FORMER_X509: Final = "x509.former"
 #: The schemes that the "auth" entry of a new ACL expands to.
 AUTHENTICATED: Final = frozenset({"digest", "x509"})
 
-#: The nodes that belong to the server, parents first.
+#: The system znodes, which the server creates. Parents come before their children.
 SYSTEM_NODES: Final = ("/zookeeper", "/zookeeper/config", "/zookeeper/quota")
 
 _ANYBODY: Final = ("world", "anyone")
 
 
 class _Stored(NamedTuple):
-    """A node's ACL and its `aversion`. The czxid is only part of the snapshot format."""
+    """A node's ACL and its `aversion`. `czxid` is stored only because snapshots contain it."""
 
     czxid: int
     version: int
@@ -160,7 +160,10 @@ class AccessLists:
         return 0 if stored is None else stored.version
 
     def require(self, permission: int, path: str, identities: Identities) -> None:
-        """Raise NoAuth if a node exists and the client lacks a permission for it."""
+        """Raise NoAuth if the ACL of the node at `path` does not grant `permission`.
+
+        A node that does not exist passes the check.
+        """
         stored = self._stored.get(path)
         if stored is not None and not allows(stored.acl, permission, identities):
             raise ZookeeperError(Code.NO_AUTH, path)
@@ -192,7 +195,10 @@ class AccessLists:
             self._stored.pop(path, None)
 
     def on_event(self, event: WatchedEvent) -> Acl | None:
-        """Update the ACLs after a tree change; return the event's ACL, or None if it is open."""
+        """Update the ACLs after a tree change.
+
+        Return the ACL of the event's node, or None if the node has the default open ACL.
+        """
         if event.type is EventType.DELETED:
             stored = self._stored.pop(event.path, None)
         else:
@@ -204,7 +210,7 @@ class AccessLists:
     # --- snapshots
 
     def export(self) -> bytes:
-        """Return all ACLs."""
+        """Serialise all ACLs for a snapshot."""
         rows = [
             (path, czxid, version, [(each.permissions, each.scheme, each.id) for each in acl])
             for path, (czxid, version, acl) in sorted(self._stored.items())
@@ -220,7 +226,9 @@ class AccessLists:
 
 
 class Permits:
-    """Checks a transaction's requests in order, including the effects of earlier requests.
+    """Checks the permissions for a transaction's requests, in order.
+
+    Each check takes into account the nodes that earlier requests created or deleted.
 
     Args:
         lists: The ACLs of the existing nodes.

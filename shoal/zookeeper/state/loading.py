@@ -57,12 +57,13 @@ def decode_tree(data: bytes) -> tuple[Store, bytes]:
     return reader.finish(), acls
 
 
-#: path, data, version, children ever created, ctime, mtime, lifetime, access list
+#: A node imported by version 0.1: path, data, version, number of children ever created, ctime,
+#: mtime, lifetime and ACL.
 Row: TypeAlias = tuple[str, bytes | None, int, int, int, int, int, Iterable[tuple[int, str, str]]]
 
 
 def load(store: Store, lists: AccessLists, rows: Iterable[Row]) -> int:
-    """Replay a log entry of an import by version 0.1; return the number of its nodes."""
+    """Replay an import entry that version 0.1 wrote; return the number of nodes in the entry."""
     operations: list[Operation] = []
     acls: dict[str, tuple[Entry, ...]] = {}
     zxid = store.state.newest + 1

@@ -30,8 +30,8 @@ from shoal.zookeeper.wire.jute import (
 )
 from shoal.zookeeper.wire.requests import LAST_PART, Op, pack_part, read_parts
 
-#: The maximum total response size of a multi-read: each of its reads may return a large
-#: node.
+#: The maximum total size of a multi-read response, in bytes. The limit is needed because each read
+#: may return a large node.
 ANSWER_MAX: Final = 64 << 20
 
 
@@ -180,7 +180,10 @@ def _remove_watches(asker: Asker, reader: Reader) -> bytes:
 
 
 def _missed(node: Node | None, kind: int, seen: int) -> EventType | None:
-    """Return the event that a data, exists or child watch has missed since a zxid."""
+    """Return the event that a watch has missed since the zxid `seen`, or None.
+
+    `kind` is 0 for a data watch, 1 for an exists watch and 2 for a child watch.
+    """
     if kind == 1:
         return None if node is None else EventType.CREATED
     if node is None:

@@ -6,8 +6,8 @@
 All servers must apply an entry identically, also during a rolling upgrade, and an old log must
 replay with the original results. The state therefore has a version. The version starts at 1, and
 the leader raises it with `CONFIGURE` once every server supports version 2. Version 2 adds `WRITE`,
-which replaces `CHANGE`. `WRITE` is fenced by the session's connection, protects `/zookeeper`, and
-allows large nodes.
+which replaces `CHANGE`. `WRITE` rejects writes from a session's superseded connections, protects
+`/zookeeper`, and allows large nodes.
 """
 
 from __future__ import annotations
@@ -106,12 +106,13 @@ class ZookeeperReplica(FrontendReplica):
     """The nodes, sessions and ACLs of one server.
 
     Attributes:
-        zookeeper: The tree; for reads and watches only.
+        zookeeper: The tree. Callers may only read or watch the tree.
         lists: The ACLs.
         version: The version of the state.
         passwords: The password of each open session.
-        attached: Called with a session and a server's name when the session has moved there.
-        ended: Called when a session has ended, or its watches are lost.
+        attached: Called with a session and a server's name when the session has moved to that
+            server.
+        ended: Called with a session that has ended or has lost its watches.
         identities_of: Returns the identities of a session that is connected to this server.
     """
 
@@ -150,20 +151,20 @@ class ZookeeperReplica(FrontendReplica):
         self.lists = AccessLists(self.store)
 
     def _audience(self, event: WatchedEvent) -> Callable[[int], bool] | None:
-        """Restrict an event to the sessions that may read its node."""
+        """Return a predicate for the sessions that may read an event's node; None allows all."""
         acl = self.lists.on_event(event)
         if acl is None:
             return None
         return lambda session: allows(acl, READ, self.identities_of(session))
 
     def has_moved(self, session: int, connected_at: int) -> bool:
-        """Return whether a session has reconnected since the zxid at which a connection began."""
+        """Return whether a session has reconnected after the zxid `connected_at`."""
         return self._moved_at.get(session, 0) > connected_at
 
     # --- the log
 
     def run(self, request: bytes, now: int) -> bytes:
-        """Run a request; return the zxid after it and its result, in msgpack."""
+        """Run a request; return the resulting zxid and the request's result, in msgpack."""
         try:
             kind, *fields = msgpack.unpackb(request, use_list=False)
             answer = _HANDLERS[kind](self, now, *fields)
@@ -215,7 +216,10 @@ class ZookeeperReplica(FrontendReplica):
         return session.id, session.timeout
 
     def _attach(self, now: int, session: int, password: bytes, server: str) -> int:
-        """Move a session to a new connection; return its timeout, or 0 if it has expired."""
+        """Move a session to a new connection, and return the session's timeout.
+
+        Return 0 if the session has expired or the password is wrong.
+        """
         if self.passwords.get(session) != password:
             return 0
         self._renew(now, (session,))
@@ -244,7 +248,10 @@ class ZookeeperReplica(FrontendReplica):
         self.ended(session)
 
     def skip_to(self, index: int) -> None:
-        """Also expire all sessions, which is how ZooKeeper reports that watches are lost."""
+        """Close all sessions, then skip to `index` as the base class does.
+
+        Session expiry is how ZooKeeper notifies clients that their watches are lost.
+        """
         for session in tuple(self.passwords):
             self._close(self.store.clock - self.store.clock_offset, session)
         super().skip_to(index)
@@ -359,7 +366,10 @@ class ZookeeperReplica(FrontendReplica):
     # --- data of an Apache ZooKeeper
 
     def _import(self, now: int, part: bytes) -> None:
-        """Buffer a part of an encoded tree; an empty part replaces the state with that tree."""
+        """Buffer a part of an encoded tree.
+
+        An empty `part` ends the import, and replaces the state with the buffered tree.
+        """
         if part:
             self._imported.append(part)
             return
@@ -383,7 +393,7 @@ class ZookeeperReplica(FrontendReplica):
         return chain((len(head).to_bytes(_LENGTH, "big") + head,), super().snapshot_pieces())
 
     def restore(self, data: bytes) -> None:
-        """Replace the state by one that `snapshot` returned; clients have to reconnect."""
+        """Replace the state with the snapshot `data`, and disconnect this server's clients."""
         end = _LENGTH + int.from_bytes(data[:_LENGTH], "big")
         super().restore(data[end:])
         before = tuple(self.passwords)

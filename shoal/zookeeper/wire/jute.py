@@ -88,7 +88,7 @@ class Reader:
 
     @property
     def is_at_end(self) -> Any:
-        """Whether nothing is left."""
+        """Whether all bytes have been read."""
         return self._at >= len(self._data)
 
 

@@ -98,14 +98,14 @@ OPEN: Final[Acl] = (Entry(31, "world", "anyone"),)
 
 
 def read_acl(reader: Reader) -> Acl:
-    """Return a list of entries."""
+    """Read an ACL, which is encoded as a vector of entries."""
     entries = reader.vector(lambda: Entry(reader.int(), reader.text(), reader.text()))
     return tuple(entries)
 
 
 @frozen
 class Change:
-    """A write request, with the type of its response and the ACL of a new node."""
+    """A write request, with its opcode and, for a create request, the new node's ACL."""
 
     op: int
     request: Request
@@ -138,7 +138,10 @@ def read_change(op: int, reader: Reader) -> Change:
 
 
 def read_parts(reader: Reader) -> Iterator[int]:
-    """Yield the type of each request in a multi; the caller reads the request before resuming."""
+    """Yield the opcode of each request in a multi.
+
+    The caller must read the request's body from `reader` before fetching the next opcode.
+    """
     while True:
         op, is_last, _ = reader.int(), reader.bool(), reader.int()
         if is_last:
