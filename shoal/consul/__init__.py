@@ -4,19 +4,19 @@
 
 | folder | responsibility |
 |---|---|
-| endpoints | HTTP handlers: a module for each family of paths, a function for each path |
-| state | the writes and queries on the replicated tree; pure |
-| rules | filters, durations, shapes of records: rules over plain values; pure |
+| endpoints | HTTP handlers: one module per group of paths, and one function per path |
+| state | pure functions that write and query the replicated state |
+| rules | pure functions that parse and validate filters, durations and request bodies |
 | page | the web page at `/ui/` |
-| templates | files that are written from services and keys |
+| templates | rendering of template files from services and keys |
 | logins | auth methods, and the exchange of their bearer tokens for Consul tokens |
 | web | HTTP requests, responses, routing and the server |
 | checks | the health checks that an agent runs |
-| dns | names and services over DNS |
+| dns | DNS lookups of nodes and services |
 | agent | the agent's components, its configuration, and its access to the state |
 | command | `shoal consul ...` |
 
-`web.server` receives a request, and finds its function in `endpoints`. The handler calls a function
-of `state` through `agent.read` or through `agent.write`. A read runs on one server's replica. A
-write runs on every server when its log entry is applied.
+`web.server` receives a request, and finds the request's handler in `endpoints`. The handler calls a
+function of `state` through `agent.read` or through `agent.write`. A read runs on one server's
+replica. A write runs on every server when the write's log entry is applied.
 """

@@ -39,7 +39,7 @@ class VersionedCache(Generic[T]):
         return entry[1]
 
     def put(self, key: Hashable, version: object, result: T, size: int) -> None:
-        """Store a result; `size` is the number of bytes of the key, the version and the result."""
+        """Store a result; `size` is the total size in bytes of `key`, `version` and `result`."""
         if (replaced := self._entries.pop(key, None)) is not None:
             self.size -= replaced[2]
         self._entries[key] = version, result, size + _OVERHEAD

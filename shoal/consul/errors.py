@@ -6,7 +6,10 @@ from collections.abc import Mapping
 
 
 class ConsulError(Exception):
-    """A rejected request, which has changed nothing.
+    """A request that was rejected or that failed.
+
+    A rejected request has changed nothing. A write that fails with "No cluster leader" may still
+    have been applied.
 
     Attributes:
         status: The HTTP status code.

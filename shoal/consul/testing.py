@@ -3,9 +3,9 @@
     with shoal.consul.testing.server() as consul:
         client = py_consul.Consul(port=consul.port)
 
-This is a single server on free loopback ports, and its data is discarded when it stops. The
-server is ready when the block begins: it is the leader, and its node is healthy in the
-catalog.
+The cluster is a single server on free loopback ports, and the data is discarded when the server
+stops. When the `with` block begins, the server is already the leader, and its node is healthy in
+the catalog.
 """
 
 from __future__ import annotations
@@ -49,8 +49,8 @@ class Server:
     Attributes:
         host: The host of the HTTP API.
         port: The port of the HTTP API.
-        agent: The `Agent` object. It runs in another thread, so use the HTTP API instead of calling
-            it.
+        agent: The `Agent` object. The agent runs in another thread, so use the HTTP API instead of
+            calling the agent's methods.
     """
 
     host: str
@@ -68,8 +68,8 @@ def server(**settings: Any) -> Iterator[Server]:
     """Run a server for the duration of a `with` block.
 
     Args:
-        settings: Settings that differ from the defaults, by their names in
-            `shoal.consul.agent.settings`: `acl_enabled=True, acl_tokens={"master": "..."}`.
+        settings: Overrides of the default settings, by their attribute names in `Settings`. For
+            example: `acl_enabled=True, acl_tokens={"master": "..."}`.
 
     Raises:
         TypeError: A setting is unknown.

@@ -37,11 +37,11 @@ class AccessCache:
     """A cache of the permissions of the tokens that one agent has seen.
 
     Args:
-        link: The connection to the state.
-        down_policy: The policy while no server responds: "allow" permits everything, "deny"
-            permits nothing, and any other value keeps the cached permissions valid.
-        default_policy: The ACL default policy, which applies on a server that has no leader
-            yet.
+        link: The client that reads the replicated state.
+        down_policy: The policy while no server responds. "allow" permits everything, "deny" permits
+            nothing, and any other value keeps using cached permissions after they expire.
+        default_policy: The ACL default policy. A server that has no leader yet applies this policy
+            if `down_policy` is neither "allow" nor "deny".
     """
 
     def __init__(self, link: StateClient, down_policy: str, default_policy: str = "deny") -> None:
@@ -54,7 +54,8 @@ class AccessCache:
         """Return the permissions of a token, given its secret; `afresh` bypasses the cache.
 
         Raises:
-            ConsulError: The token is unknown, or no server responds.
+            ConsulError: The token is unknown, or no server responds and the down policy provides no
+                fallback.
         """
         here = await self._local(secret)
         if here is not None:

@@ -38,11 +38,11 @@ class Place:
 
     @property
     def is_forwardable(self) -> bool:
-        """Whether the address is routable."""
+        """Whether the address is neither a loopback nor a link-local address."""
         return not (self.address.is_loopback or self.address.is_link_local)
 
     def attribute(self, name: str) -> str:
-        """Return the attribute that the template function `attr` or `join` names.
+        """Return the attribute `name` of the address as a string, for use in a template.
 
         Raises:
             ValueError: The name is unknown.
@@ -59,7 +59,7 @@ class Place:
         return known[name]
 
     def order(self, name: str) -> Any:
-        """Return the sort key for an attribute."""
+        """Return the key for sorting addresses by the attribute `name`."""
         if name == "address":
             return self.address.version, int(self.address)
         return -self.size if name == "size" else self.attribute(name)
@@ -85,7 +85,7 @@ def expand(text: str, places: Callable[[], Places] = machine) -> str:
     """Return a string with its address templates expanded.
 
     Raises:
-        ValueError: A template is malformed, unknown, or finds no address.
+        ValueError: A template is malformed, uses an unknown function, or matches no address.
 
     >>> eth0 = [Place("eth0", ip_address("10.0.0.5"), 8)]
     >>> expand('{{ GetInterfaceIP "eth0" }} 127.0.0.1', lambda: eth0)
@@ -111,11 +111,11 @@ def expand(text: str, places: Callable[[], Places] = machine) -> str:
 
 
 def read_hosts(name: str, text: str, *, several: bool) -> str:
-    """Return the addresses of a setting, separated by spaces.
+    """Expand the templates in the setting `name`, and return the addresses separated by spaces.
 
     Raises:
-        ValueError: There are several addresses where only one is allowed, or a value is not
-            an IP address.
+        ValueError: A template is invalid, an address is a Unix socket, or `text` has more than one
+            address and `several` is false.
     """
     hosts = [host.strip("[]") for host in expand(text).split()]
     if len(hosts) > 1 and not several:
@@ -158,7 +158,7 @@ def _default(places: Places) -> Places:
 
 
 def _private(places: Places) -> Places:
-    """Return the routable private addresses, starting with the default interface."""
+    """Return the routable private addresses, with those of the default interface first."""
     first = _default(places)
     rest = [place for place in places if place not in first]
     return [each for each in first + rest if each.is_forwardable and each.address.is_private]

@@ -1,10 +1,12 @@
 """An agent: its node, its state, and the methods that the HTTP and DNS interfaces use.
 
-The whole agent runs on one event loop. `shoal.Node` runs its protocols in a background thread
-because an application may block its own loop. Here only the agent's requests could block the loop,
-and they read the state directly. With a background thread, each request would cost two thread
-switches. A long request would still stall the protocols, or read data while the data changes. Long
-operations therefore yield to the event loop regularly: see `web.response.in_turns`.
+The whole agent runs on one event loop. By contrast, `shoal.Node` runs its protocols in a background
+thread, because an application may block the application's event loop. In an agent, only request
+handlers could block the loop, and the handlers read the state directly.
+
+A background thread would cost two thread switches per request. A long request would then either
+stall the protocols anyway, or read data while the data changes. Long operations instead yield to
+the event loop regularly: see `web.response.in_turns`.
 """
 
 from __future__ import annotations
@@ -99,7 +101,7 @@ class Agent:
         settings: The configuration.
         id: The node ID.
         node: The agent's cluster member, which holds a replica of the state on a server.
-        link: The connection to the state, for the agent's own reads and writes.
+        link: The client through which the agent reads and writes the replicated state.
         datacenters: The known datacenters.
         sync: Registers the local services and checks in the catalog.
         local: The local services and checks.
@@ -108,13 +110,16 @@ class Agent:
         began: The start time, on the monotonic clock.
         telemetry: The agent's counters and timers.
         rng: The source of randomness.
-        http_address: The HTTP address, once HTTP is served: see `ServingAgent`.
-        https_address: The HTTPS address, once HTTPS is served.
-        dns_address: The DNS address, once DNS is served.
+        http_address: The address of the HTTP listener; ("", 0) until `ServingAgent` opens the
+            listener.
+        https_address: The address of the HTTPS listener; ("", 0) if there is no listener.
+        dns_address: The address of the DNS listener; ("", 0) if there is no listener.
         wan_port: The port for gossip with other datacenters.
         tokens: The agent's own tokens: "default", "agent", "agent_master", "replication".
-        replication: On a server of a secondary datacenter, replicates the primary's tokens.
-        ready: Set when the cluster has a leader for the first time.
+        replication: Copies the primary datacenter's ACL records. Set only on a server of a
+            secondary datacenter that has ACLs enabled.
+        ready: Set on a server when the cluster has had a leader for the first time. A client agent
+            sets the event at startup.
         settled: Set when this node is in the catalog and, on the leader, is also marked healthy.
         over: Set when the agent has to stop.
     """
@@ -248,10 +253,10 @@ class Agent:
             )
 
     async def _serve(self) -> None:
-        """Open the client interfaces; overridden by `ServingAgent`."""
+        """Open the HTTP and DNS listeners in `ServingAgent`; the base class opens none."""
 
     async def _work(self) -> None:
-        """Run the agent's permanent tasks."""
+        """Run the background tasks that last until the agent stops."""
         async with asyncio.TaskGroup() as tasks:
             if self.settings.server:
                 leadership = Leadership(self.settings, self.node, self.link)
@@ -283,7 +288,7 @@ class Agent:
         )
 
     def _in_background(self, work: Callable[[], Awaitable[None]]) -> asyncio.Task[None]:
-        """Run a task until the agent stops; if the task fails, log the error and restart it."""
+        """Run `work` in a task until the agent stops; log any exception and restart `work`."""
 
         async def go_on() -> None:
             while True:
@@ -364,8 +369,8 @@ class Agent:
     ) -> Reply:
         """Run a read as `read` does, and return its result as a cached `JsonBody`.
 
-        `render`, if given, converts the result to the value of the response. Both `render` and
-        `args` may depend only on the request's path and query parameters, which are the cache key.
+        `render`, if given, converts the result to the value of the response. The request's path and
+        query parameters are the cache key, so `render` and `args` must not depend on anything else.
 
         Raises:
             ConsulError: The function or `render` rejected the request.
@@ -417,27 +422,27 @@ class Agent:
         self.sync.try_again()
 
     def token(self, request: Request) -> str:
-        """Return the secret of the request's token, or of the agent's default token."""
+        """Return the secret of the request's token; without one, the default token's secret."""
         return request.token or self.tokens.get("default", "")
 
     def own_token(self) -> str:
-        """Return the secret of the agent's own token."""
+        """Return the secret of the "agent" token, or of the "default" token if that is unset."""
         return self.tokens.get("agent", "") or self.tokens.get("default", "")
 
     def token_of(self, check: LocalCheck) -> str:
-        """Return the secret of the token that registered a check.
+        """Return the secret of the token with which a check reads the state.
 
-        The agent's own token may have more permissions than the client that registered the
-        check over HTTP.
+        A check that was registered over HTTP without a token uses the default token. The agent's
+        own token is not used, because that token may have more permissions than the HTTP client.
         """
         own = self.own_token() if check.is_from_file else self.tokens.get("default", "")
         return check.token or own
 
     async def access(self, request: Request, *, afresh: bool = False) -> Access:
-        """Return the permissions of a request at this agent.
+        """Return the permissions of the request's token.
 
-        A client agent may have cached the permissions for half a minute. After a blocking
-        wait, pass `afresh` to bypass the cache.
+        A client agent may return permissions that were cached up to 30 seconds ago. After a
+        blocking query has waited, pass `afresh=True` to bypass the cache.
 
         Raises:
             ConsulError: The request's token is unknown.
@@ -478,7 +483,10 @@ class Agent:
         return answer
 
     def bootstrap_reset(self) -> int:
-        """Return the index in the reset file, with which an operator allows a new ACL bootstrap."""
+        """Return the index in the file `acl-bootstrap-reset`; 0 if the file is missing or invalid.
+
+        An operator writes this file to allow another ACL bootstrap.
+        """
         if self.settings.data_dir is None:
             return 0
         try:
@@ -494,7 +502,7 @@ class Agent:
         return self.sync.local
 
     def check_scripts(self, checks: Iterable[Definition]) -> None:
-        """Reject script checks that are registered over HTTP, unless they are enabled.
+        """Reject script checks from an HTTP request, unless `enable_script_checks` is set.
 
         Raises:
             ConsulError: One of `checks` is a script, and script checks are disabled.
@@ -523,7 +531,7 @@ class Agent:
                 raise ConsulError(500, reason) from None
 
     def force_leave(self, name: str, *, prune: bool) -> None:
-        """Mark a failed member as left; with `prune`, remove it from the member list.
+        """Mark a failed member as left; with `prune`, also remove the member from the list.
 
         Raises:
             ConsulError: There is no member with that name.
@@ -533,12 +541,12 @@ class Agent:
         self.node.force_leave(name, prune=prune)
 
     async def leave(self) -> None:
-        """Leave the cluster; the process then exits."""
+        """Leave the cluster, and set `over` so that the process exits."""
         await self.node.leave()
         self.over.set()
 
     async def node_metas(self) -> dict[str, dict[str, str] | None]:
-        """Return the metadata of all nodes, by their names."""
+        """Return the metadata of every node in the catalog, keyed by node name."""
         reply = await self.link.read(self.own_token(), Reading(), catalog.nodes, {}, "")
         return {node["Node"]: node["Meta"] for node in reply.value}
 

@@ -52,7 +52,7 @@ _SWITCHES: Final = {key.flag for key in KEYS if key.flag and key.read is read_fl
     *SWITCHES_WITHOUT_EFFECT,
 }
 
-#: The settings of `-dev`.
+#: The settings that the flag `-dev` implies.
 _DEVELOPMENT: Final = {
     "dev_mode": True,
     "server": True,
@@ -114,7 +114,7 @@ def _read_flags(given: Sequence[tuple[str, str]]) -> dict[str, Any]:
 
 
 def _read_fragment(text: str) -> dict[str, Any]:
-    """Return the settings of `-hcl`."""
+    """Return the settings in the HCL string that is the value of the flag `-hcl`."""
     try:
         content = read_hcl(text)
     except ValueError as error:
@@ -170,7 +170,7 @@ def _read_value(written: str, value: Any) -> Iterator[tuple[str, Any]]:
 
 
 def _definitions(name: str, value: Any) -> tuple[dict[str, Any], ...]:
-    """Read services or checks."""
+    """Parse one service or check definition, or a list of definitions."""
     shape = SERVICE if name.startswith("service") else CHECK
     found = []
     for definition in value if isinstance(value, list) else [value]:
@@ -184,7 +184,7 @@ def _definitions(name: str, value: Any) -> tuple[dict[str, Any], ...]:
 
 
 def _checked(values: dict[str, Any]) -> Settings:
-    """Return the settings after validating them as a whole.
+    """Build `Settings` from `values`, and validate the combination of settings.
 
     Raises:
         ConfigurationError: The settings conflict.
@@ -251,7 +251,7 @@ def _problems(settings: Settings) -> Iterator[str]:
 
 
 def _with_limits(settings: Settings) -> Settings:
-    """Return the settings with limits reduced to what servers support."""
+    """Return the settings with the value and transaction limits capped at `REQUEST_BYTES_MAX`."""
     value, request = settings.kv_max_value_size, settings.txn_max_req_len
     lowered = tuple(
         f"limits.{name} beyond {REQUEST_BYTES_MAX:,} bytes"

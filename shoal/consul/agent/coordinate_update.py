@@ -17,8 +17,8 @@ LOGGER = logging.getLogger("shoal.consul.place")
 
 #: The minimum interval between reports, in seconds. Random jitter adds up to 50%.
 PAUSE: Final = 20.0
-#: The maximum number of reports per second across all agents. In a larger cluster, each agent
-#: reports less often.
+#: The maximum number of reports per second across all agents. In a large cluster, each agent
+#: lengthens its interval to stay below this rate.
 _RATE_MAX: Final = 64.0
 
 

@@ -1,8 +1,8 @@
 """Imports the services and checks that HashiCorp Consul saved in an agent's data directory.
 
-Each service or check is registered as if a client had sent it over HTTP. The imported file then
-gets a new extension, so that a later start does not restore a service or check that was
-deregistered since.
+Each service or check is registered as if a client had sent the definition over HTTP. The imported
+file is then renamed with the extension `DONE`. A later start therefore does not restore a service
+or check that has been deregistered in the meantime.
 
 Source: Consul agent/agent.go (persistService, persistCheck, persistCheckState).
 """
@@ -54,13 +54,16 @@ def import_registrations(directory: Path, local: LocalState, *, allow_scripts: b
 
 
 def _read(shape: Shape, given: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields that are set and that the shape defines."""
+    """Parse the fields of `given` that are not empty and that `shape` defines."""
     known = {name: value for name, value in given.items() if value and name in shape.fields}
     return shape(known, shape.name)
 
 
 def _each(folder: Path, register: Callable[[dict[str, Any]], None]) -> None:
-    """Register the content of each Consul file; unlike Shoal's files, these have no extension."""
+    """Call `register` with the content of each HashiCorp Consul file in `folder`.
+
+    Consul's files have no extension, which distinguishes them from Shoal's files.
+    """
     files = [file for file in folder.glob("*") if file.is_file() and not file.suffix]
     for file in sorted(files):
         try:

@@ -70,7 +70,8 @@ _NAMES: Final = {
     "Watches": "watches",
 }
 
-#: Maps Consul's field names to durations in seconds. Consul formats a duration as "5m0s".
+#: Maps Consul's field names to the settings that are durations in seconds. Consul formats a
+#: duration as in "5m0s".
 _DURATIONS: Final = {
     "CheckUpdateInterval": "check_update_interval",
     "LeaveDrainTime": "leave_drain_time",
@@ -79,8 +80,8 @@ _DURATIONS: Final = {
     "SessionTTLMin": "session_ttl_min",
 }
 
-#: The Consul features that Shoal lacks. They are listed because a program may check for a feature
-#: before using it.
+#: The fields for the Consul features that Shoal lacks. The fields are reported because a client may
+#: check whether a feature is enabled.
 _ABSENT: Final = {
     "AutoEncryptTLS": False,
     "ConnectEnabled": False,
@@ -132,12 +133,12 @@ def debug_config(agent: Agent) -> dict[str, Any]:
 
 
 def _urls(address: tuple[str, int], *schemes: str) -> list[str]:
-    """Return an address in Consul's format, or nothing for a disabled port."""
+    """Return the URL of `address` for each scheme; an empty list if the port is 0."""
     return [f"{scheme}://{format_address(address)}" for scheme in schemes if address[1]]
 
 
 def _plain(value: Any) -> Any:
-    """Convert a setting for JSON, omitting any tokens in service or check definitions."""
+    """Convert a setting to a JSON value, hiding the `_SECRET` fields and passwords in URLs."""
     if isinstance(value, Mapping):
         return {
             name: _HIDDEN if content and name.lower() in _SECRET else _plain(content)

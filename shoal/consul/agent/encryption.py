@@ -22,13 +22,13 @@ Keys: TypeAlias = Callable[[], Sequence[bytes]]
 class AgentCertificates:
     """The certificates of one agent.
 
-    Certificates from files are presented to agents that request them by server name. Other
-    agents get the certificates derived from the gossip key, so that both kinds interoperate
-    while the files are rolled out.
+    The agent presents the certificate from `cert_file` to peers that send a server name (SNI).
+    Other peers get the certificate derived from the gossip key. Agents with and without certificate
+    files can therefore interoperate while the files are rolled out.
 
     Args:
         settings: The agent's settings.
-        keys: The gossip keys of all the agent's pools; empty if gossip is not encrypted.
+        keys: Returns the gossip keys of all the agent's pools; no keys if gossip is unencrypted.
         datacenter: The datacenter of the servers to connect to.
     """
 
@@ -46,12 +46,12 @@ class AgentCertificates:
         return not self._keys() and not self._verifies_incoming
 
     def accepting(self) -> TlsStream:
-        """Return the TLS context for an incoming connection from another agent."""
+        """Return a new TLS stream for an incoming connection from another agent."""
         self.update()
         return TlsStream(self._accepting, accepts=True)
 
     def connecting(self) -> TlsStream | None:
-        """Return the TLS context for a connection to a server; None for an unencrypted one."""
+        """Return a new TLS stream for a connection to a server; None if TLS is not used."""
         self.update()
         if self._settings.verify_outgoing:
             return TlsStream(self._connecting, accepts=False, name=self._name)
@@ -60,10 +60,10 @@ class AgentCertificates:
     # --- internals
 
     def update(self) -> None:
-        """Create new TLS contexts if a key or a file has changed.
+        """Create new TLS contexts if a gossip key or a certificate file has changed.
 
         Raises:
-            OSError, ssl.SSLError: A file cannot be read on the first call.
+            OSError, ssl.SSLError: A file cannot be loaded, and no earlier call has succeeded.
         """
         keys = tuple(self._keys())
         try:
@@ -135,16 +135,16 @@ class AgentCertificates:
 def agent_certificates(
     settings: Settings, keys: Keys, datacenter: str = ""
 ) -> AgentCertificates | None:
-    """Return an agent's certificates, or None if it has neither a key nor files.
+    """Return an agent's certificates, or None if the agent does not use TLS with other agents.
 
     Args:
         settings: The agent's settings.
-        keys: As for `AgentCertificates`.
+        keys: Returns the gossip keys of all the agent's pools.
         datacenter: The datacenter of the servers to connect to; the agent's own by default.
 
     Raises:
-        ConfigurationError: A file is missing or is not a certificate or key, or a setting
-            requires certificate verification and the necessary files are not configured.
+        ConfigurationError: A file is missing or is not a valid certificate or key. Also raised if a
+            `verify_...` setting is enabled without the files that verification requires.
     """
     has_authority = settings.ca_file is not None or settings.ca_path is not None
     verifies = settings.verify_incoming or settings.verify_incoming_rpc

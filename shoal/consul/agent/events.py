@@ -1,4 +1,4 @@
-"""User events: fired over HTTP, spread by gossip, and kept in a bounded buffer.
+"""User events, which are fired over HTTP, spread by gossip and stored in a bounded buffer.
 
 Source: Consul agent/user_event.go.
 """
@@ -25,7 +25,8 @@ LOGGER = logging.getLogger("shoal.consul.events")
 #: The name prefix that distinguishes Consul's gossip events from other programs' events.
 PREFIX: Final = "consul:event:"
 
-#: The number of events that an agent retains, and the maximum size of an event including its name.
+#: The number of events that an agent retains, and the maximum size in bytes of an event including
+#: its name.
 KEPT: Final = 256
 SIZE_MAX: Final = 512
 
@@ -40,7 +41,7 @@ class Events:
 
     Args:
         node: The agent's node.
-        local: The agent's services, for the events' filters.
+        local: The agent's services, against which the filters of each event are matched.
         on_job: Called with the events of `consul exec`; if None, those events are ignored.
     """
 
@@ -121,7 +122,7 @@ class Events:
 
 
 def encode_event(event: dict[str, Any]) -> bytes:
-    """Return the payload of an event in gossip."""
+    """Encode an event as the payload of a gossip message."""
     fields: dict[str, Any] = {"ID": event["ID"], "n": event["Name"]}
     if event["Payload"]:
         fields["p"] = event["Payload"]
@@ -130,7 +131,7 @@ def encode_event(event: dict[str, Any]) -> bytes:
 
 
 def decode_event(event: UserEventReceived) -> dict[str, Any] | None:
-    """Return a received event, or None if it is malformed."""
+    """Decode the payload of a received event; return None if the payload is malformed."""
     try:
         # HashiCorp Consul agents send the payload as a string, even if it is not valid
         # UTF-8.

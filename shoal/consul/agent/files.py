@@ -1,7 +1,7 @@
 """Reads JSON and HCL configuration files into the same structure.
 
-HCL blocks are lists of objects. Where only one object is allowed, the objects of a list are
-merged.
+A repeated HCL block is parsed as a list of objects. For a setting that takes only one object, the
+objects in the list are merged.
 
 Source: Consul agent/config/config.go (Parse), lib/patch_hcl.go.
 """
@@ -39,11 +39,11 @@ _DEPTH_MAX: Final = 64
 
 
 def read_files(paths: Iterable[Path], format_: str = "") -> Iterator[tuple[Path, dict[str, Any]]]:
-    """Yield the contents of files, and of the files in directories in alphabetical order.
+    """Yield the path and parsed content of each file; a directory is read in alphabetical order.
 
     Args:
-        paths: The files and directories. In a directory, only files with a known extension
-            are read.
+        paths: The files and directories. Unless `format_` is given, only the `.hcl` and `.json`
+            files of a directory are read.
         format_: "hcl" or "json" to force that format, regardless of the file names.
 
     Raises:
@@ -128,14 +128,17 @@ def _plain(value: Value) -> Any:
 
 
 def _add(found: dict[str, Any], name: str, value: Any) -> None:
-    """Set a value; an existing list is extended."""
+    """Set `found[name]` to `value`, or concatenate the two values if both are lists."""
     known = found.get(name)
     both_lists = isinstance(known, list) and isinstance(value, list)
     found[name] = known + value if both_lists else value
 
 
 def _joined(value: Any, path: str) -> Any:
-    """Return a value with objects merged where only one is allowed, and whole floats as integers.
+    """Normalise a parsed configuration value.
+
+    A list of objects is merged into one object, unless `path` is in `_LISTS`. A float without a
+    fractional part becomes an integer.
 
     Args:
         value: The value.

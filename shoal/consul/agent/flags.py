@@ -7,7 +7,7 @@ from collections.abc import Set as AbstractSet
 
 
 class FlagError(Exception):
-    """A command line is invalid; the message is Go's."""
+    """A command line is invalid; the message matches that of Go's `flag` package."""
 
 
 def parse_flags(

@@ -21,11 +21,11 @@ LOGGER = logging.getLogger("shoal.consul.gossip")
 
 
 class CatalogKeeper:
-    """Keeps the agents in the catalog up to date.
+    """Writes the gossip status of each agent to the catalog.
 
     Args:
         node: The local node.
-        link: The connection to the state.
+        link: The client that writes to the replicated state.
         token: Returns the secret of the token for writes.
         datacenter: The local datacenter.
     """
@@ -43,12 +43,15 @@ class CatalogKeeper:
         self._twins: set[str] = set()
 
     def forget(self) -> None:
-        """Make the next `look` rewrite all members, as another server may have been the leader."""
+        """Make the next call of `look` write every member to the catalog again.
+
+        Another server may have been the leader and changed the catalog in the meantime.
+        """
         self._written.clear()
         self._twins.clear()
 
     async def look(self) -> None:
-        """Write the changed members to the catalog."""
+        """Write each member whose status, address or ID has changed to the catalog."""
         for peer in self._node.known:
             state = peer.status, peer.address, peer.tags.get("id")
             if self._written.get(peer.name) == state or peer.tags.get("dc") != self._datacenter:
@@ -73,11 +76,11 @@ class CatalogKeeper:
             self._written[peer.name] = state
 
     def _owner_of_id(self, peer: Peer) -> str:
-        """Return the name of another live member that owns a member's node ID, or "".
+        """Return the name of a different live member that owns the node ID of `peer`, or "".
 
-        Registering a known ID under a new name renames the node and removes its services. That is
-        intended for a member that returns under another name, not for a member that claims a live
-        member's ID.
+        Registering a known ID under a new name renames the node and removes the node's services.
+        The rename is intended for a member that rejoins under another name, not for a member that
+        claims a live member's ID.
         """
         replica, id_ = self._node.replica_here, peer.tags.get("id", "").lower()
         assert replica is not None, "only servers lead"

@@ -50,7 +50,7 @@ def set_level(name: str) -> None:
 
 
 def _listen(level: int) -> None:
-    """Set the logger's level to the lowest of `level` and the subscribers' levels."""
+    """Set the logger's level to the minimum of `level` and all subscribers' levels."""
     followers = [handler for handler in _LOGGER.handlers if isinstance(handler, _Follower)]
     for follower in followers:
         follower.without = level
@@ -83,7 +83,7 @@ class _Follower(logging.Handler):
 
 
 async def follow(level: int) -> AsyncGenerator[bytes]:
-    """Yield each new log line."""
+    """Yield each new log line that has at least the given level."""
     others = [handler for handler in _LOGGER.handlers if isinstance(handler, _Follower)]
     follower = _Follower(level)
     _LOGGER.addHandler(follower)

@@ -21,7 +21,8 @@ LOGGER = logging.getLogger("shoal.consul.keyring")
 
 _KEY_SIZES: Final = (16, 24, 32)
 
-#: Consul's response to a key of the wrong size; removing such a key is not an error.
+#: Consul's error message for a key of the wrong size, by operation. Removing such a key is not an
+#: error.
 _WRONG_KEY: Final = {
     KeyChange.INSTALL: "key size must be 16, 24 or 32 bytes",
     KeyChange.USE: "Requested key is not in the keyring",
@@ -35,7 +36,7 @@ class KeyringMember(MemberCore):
     Args:
         name: The member's name, which must be unique in the pool.
         keyring: The file in which changed keys are saved. An existing file overrides `key`.
-        allowed: The networks whose members may participate in gossip; () for all.
+        allowed: The networks whose members may participate in gossip; () allows any address.
         options: Further arguments of `Member`.
     """
 
@@ -101,7 +102,7 @@ class KeyringMember(MemberCore):
                 super()._handle(output)
 
     def _store_keys(self, keys: tuple[bytes, ...]) -> str:
-        """Write the keys to the file; return the error, or ""."""
+        """Write the keys to the keyring file; return an error message, or "" on success."""
         assert self._keyring_file is not None, "`StoreKeys` requires a keyring file"
         try:
             self._keyring_file.parent.mkdir(parents=True, exist_ok=True)

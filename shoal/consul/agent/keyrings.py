@@ -1,6 +1,6 @@
 """Gossip key operations across all pools: each datacenter's LAN pool, and the WAN pool.
 
-The pools' keys change together, because one key is configured for both kinds of pool.
+The keys of all pools change together, because the LAN and WAN pools share one `encrypt` setting.
 """
 
 from __future__ import annotations
@@ -47,10 +47,11 @@ async def in_pools(
     """Request that members change a key, or list their keys if `change` is None.
 
     Args:
-        home: The local datacenter.
+        home: The name of the local datacenter.
         node: The local node.
-        pool: The WAN pool, to include it and the other datacenters.
-        token: The token secret with which other datacenters check permissions.
+        pool: The WAN pool. If given, the operation also runs in that pool and in the LAN pools of
+            the other datacenters.
+        token: The secret of the token whose permissions the other datacenters check.
         change: The operation.
         key: The gossip key.
 
@@ -77,7 +78,9 @@ async def in_pools(
 async def by_server(
     requests: StoreClient, token: str, change: KeyChange | None, key: bytes, *, everywhere: bool
 ) -> list[PoolAnswered]:
-    """Request that a server run a key operation, in its datacenter's pool or in all pools.
+    """Request that a server run a key operation in the LAN pool of the server's datacenter.
+
+    With `everywhere`, the server runs the operation in all pools.
 
     Raises:
         ConsulError: The server does not respond.

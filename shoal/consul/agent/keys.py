@@ -1,6 +1,7 @@
 """The supported settings, with their configuration keys and flags.
 
-`unsupported` lists Consul's other settings. Any other name is rejected.
+The module `unsupported` lists Consul's other settings. A name that neither module lists is
+rejected.
 """
 
 from __future__ import annotations
@@ -54,14 +55,14 @@ def autopilot(value: Any) -> Any:
 
 
 def tokens(value: Any) -> dict[str, str]:
-    """Read the agent's own tokens, by their names before Consul 1.11."""
+    """Read the agent's own tokens, and convert Consul 1.11's token names to the older names."""
     later = {"initial_management": "master", "agent_recovery": "agent_master"}
     given = {name.lower(): token for name, token in pairs(value).items()}
     return {later.get(name, name): token for name, token in given.items()}
 
 
 def fields(value: Any) -> Any:
-    """Read an object whose fields are validated later; field names may contain capitals."""
+    """Read an object and convert its field names to lower case; the values are validated later."""
     if not isinstance(value, Mapping):
         raise TypeError("not an object")
     return {name.lower(): content for name, content in value.items()}
@@ -103,7 +104,7 @@ def path(value: Any) -> Path:
 
 
 def own_token(name: str) -> Callable[[Any], dict[str, str]]:
-    """Return a function that reads one of the agent's own tokens, in the form before Consul 1.4."""
+    """Return a function that reads a pre-1.4 setting such as `acl_token` as the token `name`."""
     return lambda value: {name: read_text(value)}
 
 
@@ -117,7 +118,10 @@ def tagged(name: str) -> Callable[[Any], dict[str, str]]:
 
 
 def is_true(value: Any) -> bool:
-    """Read a boolean; any value other than true is false, for backward compatibility."""
+    """Read a boolean leniently, for backward compatibility.
+
+    "true", "t" and "1" are true, ignoring case. Every other value is false.
+    """
     return str(value).lower() in {"true", "t", "1"}
 
 
@@ -126,7 +130,8 @@ def is_given(value: Any) -> bool:
     return bool(read_text(value))
 
 
-#: The value type shown in the help, for reader functions whose names do not describe it.
+#: Maps the name of a reader function to the value type that the help shows. A function that is not
+#: listed is shown by its name.
 _TAKES: Final = {
     "flag": "",
     "is_given": "path",
@@ -146,7 +151,7 @@ class Key:
     Attributes:
         key: The setting's name in a file; dots separate nested objects.
         name: The attribute of `Settings`.
-        read: Reads a file's value or a flag's text.
+        read: Parses the setting's value from a file or from the command line.
         flag: The setting's command-line flag, if there is one.
     """
 

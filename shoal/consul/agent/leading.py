@@ -27,14 +27,15 @@ from shoal.errors import ShoalError
 
 LOGGER = logging.getLogger("shoal.consul.leader")
 
-#: Intervals in seconds: between checks for changes before the cluster's first leader, between later
-#: checks, and between full rewrites of all members.
+#: Intervals in seconds. `LOOK_FIRST` separates the checks for changes until the cluster has its
+#: first leader, and `LOOK` separates the later checks. `REPEAT` separates the rewrites of all
+#: members in the catalog.
 LOOK_FIRST: Final = 0.01
 LOOK: Final = 0.2
 REPEAT: Final = 60.0
 
 
-#: Reads from the local replica, which is up to date on the leader.
+#: The options for a read from the local replica, which is up to date on the leader.
 _HERE: Final = Reading(consistency="stale")
 
 
@@ -44,7 +45,7 @@ class Leadership:
     Args:
         settings: The agent's settings.
         node: The agent's node.
-        link: The connection to the state.
+        link: The client that reads and writes the replicated state.
 
     Attributes:
         established: Set once the state has ACL settings. `AclGate` decides whether those settings
@@ -62,7 +63,7 @@ class Leadership:
         self._keeper = CatalogKeeper(node, link, self.secret, settings.datacenter)
 
     def secret(self) -> str:
-        """Return the secret of the servers' own token."""
+        """Return the secret of the internal token that servers use for their own requests."""
         replica = self._node.replica_here
         return "" if replica is None else replica.secret
 
@@ -117,9 +118,9 @@ class Leadership:
         self._was_blocked = is_blocked
 
     def _all_cover_records(self) -> bool:
-        """Return whether all servers check permissions for each individual record.
+        """Return whether every server supports checking ACL permissions per record.
 
-        Servers without the `COVERS_RECORDS` tag do not check individual records. Every server must
+        A server without the `COVERS_RECORDS` tag does not support the check. Every server must
         apply a log entry identically, so no server enables the check until the last server is
         upgraded.
         """
@@ -156,7 +157,7 @@ class Leadership:
         self._staged = staged
 
     async def _establish(self) -> None:
-        """Write the ACL settings to the state."""
+        """Write the configured ACL and autopilot settings and the value size limit to the state."""
         settings, replica = self._settings, self._node.replica_here
         assert replica is not None, "only servers lead"
         covers_records = replica.covers_records or self._all_cover_records()
@@ -180,7 +181,7 @@ class Leadership:
         await self._allow_values(settings.kv_max_value_size)
 
     async def _allow_values(self, largest: int) -> None:
-        """Raise the store's maximum value size to the configured one.
+        """Increase the store's maximum value size to `largest` bytes, if the limit is lower.
 
         The change is a store command, so that older servers also apply it during a rolling upgrade.
         """

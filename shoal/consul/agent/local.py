@@ -1,7 +1,8 @@
 """The services and checks that are registered at this agent.
 
-The agent is the source of truth for these records, and `sync` writes them to the catalog. `runners`
-starts and stops the checks, and reports results through `update_check`.
+The agent is the source of truth for these records, and the module `sync` writes the records to the
+catalog. `LocalState.runners` starts and stops the checks, and reports their results through
+`LocalState.update_check`.
 """
 
 from __future__ import annotations
@@ -117,10 +118,12 @@ class LocalState:
         node: The name of the agent's node.
         services: The services by ID.
         checks: The checks by ID.
-        runners: Runs the checks; None if they are not run.
-        persisted: Saves HTTP registrations; None if they are not saved.
-        keeps_output: Whether check output is kept.
-        changed: The services and checks changed or removed since `changed` was last cleared.
+        runners: The object that runs the checks; None if the checks are not run.
+        persisted: The object that saves HTTP registrations to disk; None if nothing is saved.
+        keeps_output: Whether the output of checks is stored; if false, the output is replaced by
+            "".
+        changed: The keys of the services and checks that were changed or removed since `Sync` last
+            cleared this dictionary.
     """
 
     def __init__(self, node: str, on_change: Callable[[], None]) -> None:
@@ -260,7 +263,7 @@ class LocalState:
     def _make(
         self, check_id: str, name: str, definition: Definition, service: LocalService | None
     ) -> Definition:
-        """Return the record of a check; an existing check keeps its last result."""
+        """Build the record of a check; a check that is already registered keeps its last result."""
         known = self.checks.get(check_id)
         return {
             "Node": self.node,
@@ -278,7 +281,7 @@ class LocalState:
         }
 
     def _register(self, check: LocalCheck) -> None:
-        """Save a check and add it."""
+        """Save a check to disk unless a configuration file defines it, and then add the check."""
         if self.persisted is not None and not check.is_from_file:
             self.persisted.save(None, [check])
         self._add(check)

@@ -1,7 +1,8 @@
 """The agent's log file, named and rotated as Consul does.
 
 `log_file = "/var/log/agent.log"` writes `/var/log/agent-TIME.log`, where TIME is the file's
-creation time in nanoseconds. A path that ends with a separator is a directory for `consul.log`.
+creation time in nanoseconds. If the setting names a directory, the file is `consul-TIME.log` in
+that directory.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ class LogFile(BaseRotatingHandler):
         return 0 < size <= self.stream.tell() or 0 < duration <= time.monotonic() - self._opened
 
     def doRollover(self) -> None:  # noqa: N802 - `logging` calls this
-        """Start a new file, and delete the oldest ones."""
+        """Start a new log file, and delete the old files beyond `log_rotate_max_files`."""
         stream, self.stream = self.stream, None
         if stream is not None:
             stream.close()
@@ -67,7 +68,7 @@ class LogFile(BaseRotatingHandler):
 
 
 def log_to_file(settings: Settings) -> None:
-    """Also write the log to the configured file, if there is one.
+    """Add a log handler that writes to `settings.log_file`, if that setting is not empty.
 
     Raises:
         ConfigurationError: The file cannot be created.

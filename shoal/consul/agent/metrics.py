@@ -110,7 +110,7 @@ def _times(agent: Agent) -> Observed:
 
 
 def _has_argument(route: str) -> bool:
-    """Return whether the rest of a path is an argument, for which Consul writes `_`."""
+    """Return whether a route takes an argument in its path; Consul's metric names show `_`."""
     return route.endswith("/") or "*" in route
 
 
@@ -127,7 +127,7 @@ async def _figures(agent: Agent) -> list[Family]:
 
 
 def _gossip(agent: Agent) -> Iterator[Family]:
-    """Yield the membership metrics of the datacenter, from this node's view."""
+    """Yield the datacenter's membership metrics, as this node observes the membership."""
     machine = agent.node.machine
     gossip, events = machine.membership.stats, machine.events.stats
     roles = [member.tags.get("role") for member in agent.node.members]
@@ -179,7 +179,7 @@ def _state(agent: Agent) -> Iterator[Family]:
 
 
 async def _autopilot(agent: Agent) -> list[Family]:
-    """Return the server health metrics; as in Consul, only the leader reports them."""
+    """Return the autopilot health metrics; as in Consul, they are NaN except on the leader."""
     healthy = tolerance = nan
     if agent.node.leads:
         known = await consensus(agent)
@@ -211,7 +211,7 @@ def _runtime(agent: Agent) -> Iterator[Family]:
 
 
 def _memory() -> tuple[int, int]:
-    """Return the virtual and resident memory in bytes; 0 for a value that only Linux provides."""
+    """Return the virtual and resident memory in bytes; (0, 0) on systems other than Linux."""
     try:
         size, resident = Path("/proc/self/statm").read_text().split()[:2]
     except OSError:

@@ -124,7 +124,11 @@ class ConsulNode(KeyringMember, NodeCore):
         return store is not None and store.raft.role is Role.LEADER
 
     def lease_index(self) -> int | None:
-        """Return the commit index if this server has a valid lease and has applied that index."""
+        """Return the commit index if this server may serve a lease read, and None otherwise.
+
+        The server must be the leader, hold a valid lease, and have applied the commit index. A
+        server that is alone in its cluster needs no lease.
+        """
         try:
             machine = self.machine
         except NotRunning:
@@ -138,7 +142,10 @@ class ConsulNode(KeyringMember, NodeCore):
         return raft.commit_index if is_valid and raft.applied_index >= raft.commit_index else None
 
     def remove_server(self, raft_id: str) -> bool:
-        """Remove a server from the Raft configuration (leader only); return whether it is gone."""
+        """Propose the removal of a server from the Raft configuration; call only on the leader.
+
+        Return True if the server is already absent. Otherwise the caller must call again later.
+        """
         store = self.machine.store
         assert store is not None
         configuration = store.raft.configuration
@@ -149,7 +156,7 @@ class ConsulNode(KeyringMember, NodeCore):
         return False
 
     def force_leave(self, name: str, *, prune: bool) -> None:
-        """Mark a failed member as left; with `prune`, remove it from the member list."""
+        """Mark a failed member as left; with `prune`, also remove the member from the list."""
         self._call(self.machine.force_leave, name, prune=prune)
 
     def contact(self) -> tuple[int, bool]:
@@ -191,6 +198,6 @@ def describe(peer: Peer) -> dict[str, Any]:
 
 
 def server_id(tags: Mapping[str, str]) -> str:
-    """Return the id of a member in Raft's configuration, or "" if it is not a server."""
+    """Return the Raft ID in a member's gossip tags, or "" if the member is not a server."""
     server = parse_server(tags.get(TAG, ""))
     return "" if server is None else server.id

@@ -18,12 +18,12 @@ from shoal.node.wire.framing import ENTRY_BYTES_MAX
 #: The default LAN gossip port.
 LAN_PORT: Final = 8301
 
-#: The tag of agents that encrypt the connections to servers.
+#: The gossip tag of agents that can encrypt their connections to servers.
 ENCRYPTS: Final = "shoal_tls"
 
 _PORT_MAX: Final = 65_535
 
-#: The allowed overhead of a log entry, in addition to its value or transaction.
+#: The number of bytes that a log entry may have in addition to its value or transaction.
 _ENTRY_ROOM: Final = 1 << 16
 
 
@@ -42,7 +42,8 @@ def with_port(address: str, port: int) -> str:
 def seed(address: str, host: str, port: int, default: int) -> str:
     """Return the address of an agent to join; the port defaults to this agent's gossip port.
 
-    An agent on the same host cannot share that port, so `default` is used instead.
+    An agent on the same host cannot listen on the same port, so the port then defaults to
+    `default`.
 
     Args:
         address: The address of the agent to join, as configured.
@@ -74,7 +75,7 @@ def lan_seed(settings: Settings, address: str) -> str:
 
 
 def gossip_host(settings: Settings) -> str:
-    """Return the gossip address, which servers also use for requests to each other.
+    """Return the address to bind for gossip, which the server port also uses.
 
     Raises:
         ConfigurationError: The settings specify a separate address for gossip.
@@ -129,8 +130,8 @@ def keyring_file(settings: Settings, pool: str) -> Path | None:
 def consensus(settings: Settings) -> raft.Config:
     """Return the Raft configuration, with timeouts scaled by `raft_multiplier`.
 
-    Consul's own timeouts, at the default multiplier of 5, would stall writes for 10 s when a leader
-    fails.
+    The timeouts are shorter than Consul's. At the default multiplier of 5, Consul's timeouts would
+    stall writes for 10 s when a leader fails.
 
     >>> [consensus(Settings(raft_multiplier=number)).election_timeout for number in (1, 5, 10)]
     [1.0, 1.25, 2.5]

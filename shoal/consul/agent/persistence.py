@@ -60,7 +60,8 @@ class PersistedState:
     def save_result(self, check: LocalCheck) -> None:
         """Save the result of a TTL check.
 
-        The result takes effect even if the disk is full; the older result on disk expires.
+        A disk error is only logged, and the result takes effect anyway. The older result on disk
+        then expires with its TTL.
         """
         try:
             _write({_file(self._checks, check.id): _content(check)})
@@ -97,8 +98,7 @@ class PersistedState:
     def restore(self, local: LocalState, *, allow_scripts: bool) -> None:
         """Register the saved services and checks; configuration files may then redefine them.
 
-        Script checks that were registered over HTTP are dropped if they are no longer
-        enabled.
+        A script check that was registered over HTTP is deleted if `allow_scripts` is false.
         """
         for content in _read(self._services, "Record", "Token"):
             service = LocalService(content["Record"], content["Token"])
@@ -143,7 +143,7 @@ def _file(folder: Path, id_: str) -> Path:
 
 
 def _write(contents: Mapping[Path, dict[str, Any]]) -> None:
-    """Replace the contents of several files, all or none.
+    """Replace the contents of several files; if writing any file fails, replace none.
 
     The files are not synced to disk. A power failure may lose the last changes, but
     applications register again anyway.

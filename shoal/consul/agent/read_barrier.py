@@ -5,7 +5,7 @@
 | default | no message, while the leader's lease is valid | one request to the leader |
 | `consistent` | one heartbeat round | one request to the leader, and one heartbeat round |
 
-Without a valid lease, a read in the default mode is checked like a `consistent` read.
+Without a valid lease, a read in the default mode is handled like a `consistent` read.
 
 Source: Consul's documentation of its consistency modes; Raft dissertation 6.4 and 6.4.1.
 """
@@ -24,8 +24,8 @@ from shoal.node.wire.responses import Done
 if TYPE_CHECKING:
     from shoal.consul.agent.node import ConsulNode
 
-#: Seconds that a follower waits for the leader's commit index before it uses ReadIndex, which
-#: also survives a leader change.
+#: Seconds that a follower waits for the leader's commit index. The follower then falls back to
+#: ReadIndex, which works even if the leader changes.
 _TIMEOUT: Final = 0.25
 #: Seconds for which lease reads are not attempted after a server has declined one.
 _BACKOFF: Final = 1.0
@@ -110,7 +110,10 @@ class LeaseReads:
         return index is not None and raft.applied_index >= int.from_bytes(index)
 
     async def read_remote(self, call: bytes) -> bytes | None:
-        """On a client agent, send the leader an encoded call; None if the server has no lease.
+        """Send an encoded read from a client agent to a server, and return the encoded result.
+
+        Return None if the server holds no lease, or if a server declined a lease read within the
+        last `_BACKOFF` seconds.
 
         Raises:
             ShoalError: No server responds.

@@ -41,7 +41,7 @@ _SCRIPTS: Final = "Scripts are disabled on this agent; to enable, configure"
 
 
 def renewed(settings: Settings, read: Settings) -> Settings:
-    """Return an agent's settings, with the `RELOADED` settings taken from the reread files."""
+    """Return `settings` with the values of the `RELOADED` settings taken from `read`."""
     return attrs.evolve(settings, **{name: getattr(read, name) for name in RELOADED})
 
 
@@ -61,10 +61,10 @@ def restart_warning(running: Settings, read: Settings) -> str:
 def changed_tokens(
     before: Settings, settings: Settings, present: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return the agent's own tokens that changed in the files.
+    """Return the agent's own tokens that changed in the configuration files, by name.
 
-    Other tokens are omitted, because they may have been set over HTTP. A token that was
-    removed from the files is "", unless an HTTP request has replaced it.
+    Unchanged tokens are omitted, because an HTTP request may have replaced them. A token that was
+    removed from the files is returned as "", unless an HTTP request has replaced the token.
     """
     known, read = before.acl_tokens, settings.acl_tokens
     changed = {name: token for name, token in read.items() if known.get(name) != token}
@@ -73,7 +73,7 @@ def changed_tokens(
 
 
 def register_files(local: LocalState, settings: Settings) -> None:
-    """Register the configured services and checks, replacing the previous configuration's.
+    """Register the configured services and checks, and remove those no longer configured.
 
     Services and checks that were registered over HTTP are kept.
 

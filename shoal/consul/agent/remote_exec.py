@@ -1,7 +1,7 @@
 """Runs the jobs of `consul exec`, if remote execution is enabled.
 
-An event names a session and a prefix. The keys under the prefix contain the job and receive
-its output.
+A user event names a session and a key prefix. The job is read from a key under that prefix, and the
+job's output is written to further keys under the prefix.
 
 Source: Consul agent/remote_exec.go.
 """
@@ -41,8 +41,8 @@ class RemoteExec:
     """Runs jobs for one agent.
 
     Args:
-        node: The agent's node.
-        link: The connection to the state.
+        node: The name of the agent's node.
+        link: The client that reads and writes the replicated state.
         token: Returns the agent's own token.
     """
 
@@ -118,7 +118,10 @@ class RemoteExec:
                     await kill(process)
 
     async def _pass_on(self, process: asyncio.subprocess.Process, place: str, session: str) -> None:
-        """Write the output in chunks: when a chunk fills a key, or after a delay."""
+        """Write the process's output to keys, one chunk per key.
+
+        A chunk is written when it reaches `_CHUNK` bytes, or after `_FLUSH` seconds.
+        """
         assert process.stdout is not None
         loop = asyncio.get_running_loop()
         number, is_open = 0, True
@@ -138,7 +141,7 @@ class RemoteExec:
 
 
 def _command(job: dict[str, Any], script: Path) -> list[str]:
-    """Return the command to run; a job may have its own script."""
+    """Return a job's command line; if the job has a script, first write it to `script`."""
     if not job.get("Script"):
         return ["/bin/sh", "-c", job.get("Command", "")]
     script.write_bytes(base64.b64decode(job["Script"]))

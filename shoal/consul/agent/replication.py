@@ -25,7 +25,8 @@ from shoal.consul.web.request import Reading
 
 LOGGER = logging.getLogger("shoal.consul.replication")
 
-#: Seconds between two attempts, and the maximum time that an attempt waits for a change.
+#: Seconds between two replication attempts, and the maximum number of seconds that an attempt waits
+#: for a change.
 PAUSE: Final = 1.0
 WAIT: Final = 60.0
 
@@ -43,9 +44,10 @@ class Replication:
     Attributes:
         primary: The primary datacenter.
         node: The server's node.
-        link: The connection to the local datacenter's state.
-        datacenters: Provides the connection to the primary datacenter's state.
-        tokens: The agent's own tokens; "replication" is used in the primary datacenter.
+        link: The client for the local datacenter's state.
+        datacenters: Provides the client for the primary datacenter's state.
+        tokens: The agent's own tokens. The "replication" token authorises the reads in the primary
+            datacenter.
         index: The last replicated index of the primary datacenter; 0 before the first replication.
         succeeded: The time of the last successful replication, as a string.
         failed: The time of the last error, as a string.

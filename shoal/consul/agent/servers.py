@@ -23,7 +23,7 @@ class Server:
     Attributes:
         id: The node ID.
         name: The node name.
-        address: The address of the server port.
+        address: The host and port on which the server accepts requests from other agents.
         raft_id: The server's ID in the Raft configuration.
         leads: Whether the server is the leader.
         votes: Whether the server is a voter.
@@ -41,7 +41,7 @@ class Server:
 
 @frozen
 class Consensus:
-    """The Raft status, from one server's view.
+    """The Raft status as one server reports it.
 
     Attributes:
         servers: All voters and learners, sorted by name.
@@ -70,13 +70,13 @@ class Consensus:
 
     @property
     def tolerance(self) -> int:
-        """The number of servers that may still fail without loss of the quorum."""
+        """The number of additional voters that can fail without loss of quorum."""
         voters = [server for server in self.servers if server.votes]
         return max(0, sum(server.is_alive for server in voters) - (len(voters) // 2 + 1))
 
 
 async def consensus(agent: Agent, datacenter: str = "") -> Consensus:
-    """Return the state of Raft, from the local server or a remote server.
+    """Return the Raft status of a datacenter; "" selects the local datacenter.
 
     Raises:
         ConsulError: The datacenter is unreachable.

@@ -37,7 +37,7 @@ class ServingAgent(Agent):
                 port = address[1]  # reuse a chosen free port on all addresses
 
     def _apply_reload(self, read: Settings) -> None:
-        """Also apply the TLS settings to HTTPS, and the DNS settings."""
+        """Apply the reloadable settings, including the HTTPS and DNS settings."""
         context = https_context(read) if self.https_address[1] else None
         super()._apply_reload(read)
         if context is not None:

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from attrs import field, frozen
 
-#: The upper bound for the value and transaction size limits. It is half the maximum size of a frame
-#: between servers.
+#: The upper bound in bytes for `kv_max_value_size` and `txn_max_req_len`. The bound is half the
+#: maximum size of a frame between servers.
 REQUEST_BYTES_MAX: Final = 32_000_000
 
 
@@ -207,7 +207,7 @@ class Settings:
 
     @property
     def request_size_max(self) -> int:
-        """The maximum size of a transaction request in bytes: the higher of the two limits.
+        """The larger of `kv_max_value_size` and `txn_max_req_len`, which limits a transaction.
 
         Source: Consul's documentation of `limits.kv_max_value_size`.
         """

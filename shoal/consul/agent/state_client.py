@@ -1,6 +1,6 @@
-"""The connection from an agent to the state: reads, writes and blocking queries.
+"""An agent's client for the replicated state: reads, writes and blocking queries.
 
-A server reads its own replica once the replica is known to be up to date (see `read_barrier`); a
+A server reads its own replica once the replica is known to be up to date (see `read_barrier`). A
 client agent queries a server. Every write goes to the leader's log and is applied once.
 """
 
@@ -42,8 +42,8 @@ T = TypeVar("T")
 #: The error if no server responds.
 NO_LEADER: Final = "No cluster leader"
 
-#: The maximum jitter of a blocking query, as a fraction of its wait; it staggers the
-#: responses.
+#: The maximum jitter of a blocking query, as a fraction of the query's wait time. The jitter keeps
+#: many queries from timing out together.
 _JITTER: Final = 1 / 16
 
 #: Seconds between two checks of whether the ACL settings have taken effect.
@@ -53,7 +53,7 @@ _ESTABLISH: Final = name_of(tokens.establish)
 
 
 class Place(Protocol):
-    """The location of a state: the local datacenter or a remote one."""
+    """Access to the replicated state of one datacenter, which may be local or remote."""
 
     @property
     def requests(self) -> StoreClient:
@@ -68,10 +68,10 @@ class Place(Protocol):
 
 
 class StateClient:
-    """Reads and writes a state for one agent.
+    """Reads and writes one datacenter's replicated state for an agent.
 
     Args:
-        node: The location of the state.
+        node: Provides access to the datacenter's servers, and to the local replica if there is one.
         telemetry: Records the number and duration of requests.
         hold_timeout: Seconds that a request waits for the server's ACL settings to take
             effect.
@@ -148,7 +148,10 @@ class StateClient:
     async def read_call(
         self, token: str, reading: Reading, name: str, args: tuple[Any, ...], lookup: Lookup | None
     ) -> Reply:
-        """Run a read as `read` does, but use the result of `lookup` if it has one."""
+        """Run the read function `name` as `read` does, using a cached result if possible.
+
+        `lookup`, if given, returns the cached result for a version of the state, or None.
+        """
         until, before = inf, 0
         while True:
             # Use the current time: the token may have expired since the last read.
@@ -226,7 +229,7 @@ class StateClient:
         return Reply(found, mode, contact, knows_leader, version)
 
     async def _read_remote(self, call: bytes, mode: str) -> bytes:
-        """Send a server an encoded read, and return the encoded response."""
+        """Send an encoded read to a server, and return the encoded response."""
         if mode == "leader" and self._lease is not None:
             answer = await self._lease.read_remote(call)
             if answer is not None:
@@ -256,7 +259,9 @@ class StateClient:
 
 
 def _decode(answer: bytes, mode: str, lookup: Lookup | None) -> Reply:
-    """Return the reply for a server's response. The encoded result serves as its own version.
+    """Decode a server's response into a `Reply`.
+
+    If `lookup` is given, the bytes of the encoded result are used as the version for the cache.
 
     Raises:
         ConsulError: The response is a rejection.

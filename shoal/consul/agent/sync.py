@@ -51,11 +51,11 @@ class Sync:
     Args:
         node: The record of the agent's node, with `SkipNodeUpdate` false.
         datacenter: The agent's datacenter.
-        link: The connection to the state.
+        link: The client that reads and writes the replicated state.
         token: Returns the agent's own token.
         default: Returns the default token for requests, or "" if there is none.
         patience: Seconds to defer a check's new output while its status is unchanged.
-        rng: Staggers the periodic work of different agents.
+        rng: The source of the jitter that keeps agents from synchronising at the same time.
 
     Attributes:
         local: The agent's services and checks.
@@ -126,12 +126,12 @@ class Sync:
                         await self._changed.wait()
 
     def rename(self, node: Definition) -> None:
-        """Replace the record of this node."""
+        """Replace this node's record, and schedule a write of the record to the catalog."""
         self._node = node
         self._note()
 
     def try_again(self) -> None:
-        """Retry the rejected writes, after the agent's token has changed."""
+        """Schedule a retry of the rejected writes; called after an agent token has changed."""
         self._compare_at = 0.0
         self._note()
 
@@ -154,7 +154,9 @@ class Sync:
             self._waiting.discard(future)
 
     async def compare(self) -> None:
-        """Read this node's catalog records, which other clients may have changed.
+        """Read this node's catalog records, and mark every record for comparison by `update`.
+
+        Other clients may have changed the records in the catalog.
 
         Raises:
             ConsulError: There is no leader.
@@ -195,7 +197,7 @@ class Sync:
     async def update(self) -> None:
         """Write all changes to the catalog.
 
-        After an error, the next comparison finds the remaining changes.
+        If an error interrupts the writes, the next call of `compare` finds the unwritten changes.
 
         Raises:
             ConsulError: The catalog rejects a change, or there is no leader.
@@ -256,7 +258,10 @@ class Sync:
                 future.set_result(None)
 
     async def _deregister_old(self, services: Iterable[str], checks: Iterable[str]) -> None:
-        """Deregister the records that no longer exist locally, and a removed service's checks."""
+        """Deregister the given services and checks if they no longer exist locally.
+
+        Deregistering a service also removes the service's checks from the catalog.
+        """
         held: dict[str, list[str]] = {}
         for id_ in checks:
             if (known := self._registered.get(("Check", id_))) is not None:
@@ -307,10 +312,13 @@ class Sync:
             self._tokens["Check", check_id] = service.token
 
     async def _register(self, token: str, what: Definition) -> None:
-        """Register a service or check of this node; only a node registration changes the node.
+        """Register the node, a service or a check in the catalog.
 
-        A registration without a token was authorised by the default token. The agent's own
-        token may have no permissions for services.
+        A registration of a service or a check does not change the node's record.
+
+        If `token` is empty, the agent's own token is tried first, and then the default token. The
+        default token authorised the original HTTP request, and the agent's own token may have no
+        permissions for services.
         """
         request = {"Node": self._node["Node"], "SkipNodeUpdate": True} | what
         tokens = (token,) if token else (self._token(), self._default())
@@ -346,5 +354,5 @@ async def _by_any(tokens: Iterable[str], write: Callable[[str], Awaitable[bool]]
 
 
 def _is_part(record: Definition, whole: Definition) -> bool:
-    """Return whether every field of one record has the same value in another."""
+    """Return whether every field of `record` has the same value in `whole`."""
     return all(whole.get(name) == value for name, value in record.items())

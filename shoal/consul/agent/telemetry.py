@@ -56,7 +56,7 @@ TIMES: Final = {
     "consul.txn.read": "Transactions that only read.",
 }
 
-#: Maps a call's name, or its module, to the metric for the call.
+#: Maps the name of a state function, or of its module, to the metric that times the call.
 _CALLS: Final = {
     "auth_methods.delete_method": "consul.acl.authmethod.delete",
     "auth_methods.delete_rule": "consul.acl.bindingrule.delete",

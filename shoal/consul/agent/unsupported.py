@@ -1,8 +1,8 @@
 """The Consul settings that this agent does not implement.
 
-These settings have no effect, and the log names each one that is set. A security setting is
-rejected unless something else provides the same protection, so that operators do not rely
-on protection that is missing.
+These settings have no effect, and the agent logs the name of each one that is set. An unsupported
+security setting is rejected unless another setting provides the same protection. The rejection
+keeps operators from assuming a protection that is missing.
 
 Source: Consul 1.10, website/content/docs/agent/options.mdx; `consul agent -help` of 1.7.3.
 """
@@ -146,5 +146,6 @@ SWITCHES_WITHOUT_EFFECT: Final = frozenset(
     {"disable-host-node-id", "log-json", "non-voting-server", "read-replica", "rejoin", "syslog"}
 )
 
-#: Settings that require encrypted connections when enabled. A gossip key satisfies them.
+#: Settings that require encrypted connections. If one is enabled, the agent starts only if a gossip
+#: key is configured.
 PROMISES: Final = frozenset({"auto_config.enabled", "auto_encrypt.tls"})

@@ -33,7 +33,7 @@ def _tags(value: Any, field: str) -> list[str]:
     return texts([value] if isinstance(value, str) else value, field)
 
 
-#: The fields of a watch besides its command: the options of `shoal consul watch`.
+#: The fields of a watch that are passed as options to `shoal consul watch`.
 _OPTIONS: Final = {
     **dict.fromkeys(("type", "key", "prefix", "service", "state", "name"), TEXT),
     "tag": _tags,
@@ -66,10 +66,11 @@ _PAUSE: Final = 5.0
 
 
 def read_watch(value: Any) -> Mapping[str, Any]:
-    """Return a watch of a configuration file.
+    """Parse and validate a watch from a configuration file.
 
     Raises:
-        Malformed: `value` is not a watch, or has neither a command nor a request.
+        Malformed: `value` is not a valid watch, or does not specify exactly one command or HTTP
+            handler.
     """
     watch: Mapping[str, Any] = _SHAPE(value, "watches")
     if not watch.get("type"):
@@ -159,7 +160,7 @@ def main() -> int:
 
 
 def send(request: Mapping[str, Any], text: str, index: int) -> None:
-    """Send the new state to a watch's HTTP handler."""
+    """Send a watch's new result `text` to the watch's HTTP handler."""
     own = {"Content-Type": ["application/json"], "X-Consul-Index": [str(index)]}
     definition = {
         "HTTP": request["path"],

@@ -1,6 +1,6 @@
 """The health checks of an agent.
 
 `runner` runs the checks periodically, and implements TTL and alias checks. Each other module
-implements one kind of check: `script`, `http`, `tcp`, `grpc`, `docker`. Each module's `run` returns
-a `Result` for a definition, even if the check fails.
+implements one kind of check: `script`, `http`, `tcp`, `grpc`, `docker`. The function `run` of such
+a module runs a check once, and reports a failed check as a `Result` instead of raising.
 """

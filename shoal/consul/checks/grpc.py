@@ -1,4 +1,4 @@
-"""gRPC checks, which use the gRPC health protocol: SERVING is passing.
+"""gRPC checks, which pass if the gRPC health service responds with SERVING.
 
 The request is sent as plain HTTP/2 with `h2`, because `grpcio` cannot skip certificate
 verification and needs a thread for each check.
@@ -30,7 +30,7 @@ from shoal.consul.rules.checks import CRITICAL, PASSING, Result, seconds
 TIMEOUT: Final = 10.0
 
 _PATH: Final = "/grpc.health.v1.Health/Check"
-#: The only field of a response, an enumeration, and its value for SERVING.
+#: The encoded response whose only field, the status, is SERVING.
 _SERVING: Final = b"\x08\x01"
 #: The size of each message's prefix: a compression flag and a four-byte length.
 _PREFIX: Final = 5
@@ -44,7 +44,7 @@ _CODES: Final = (
 
 
 class _Failed(Exception):
-    """The request got no response; the message gives the reason in gRPC's wording."""
+    """The health request failed; the message gives the reason in gRPC's wording."""
 
     def __init__(self, code: str, text: str) -> None:
         super().__init__(f"rpc error: code = {code} desc = {text}")
@@ -66,7 +66,7 @@ class _Answer:
 
 
 async def run(definition: dict[str, Any]) -> Result:
-    """Send one request; `HOST:PORT/SERVICE` checks one service of a server."""
+    """Send one health request; a target `HOST:PORT/SERVICE` checks only that service."""
     place, _, service = definition["GRPC"].partition("/")
     try:
         async with asyncio.timeout(seconds(definition, "Timeout", TIMEOUT)):
@@ -117,7 +117,7 @@ async def _ask(definition: dict[str, Any], place: str, service: bytes) -> bytes:
 
 
 def _take(answer: _Answer, event: Event) -> None:
-    """Add received data to the response."""
+    """Update `answer` with the headers, data or end of stream in an HTTP/2 event."""
     match event:
         case ResponseReceived(headers=headers) | TrailersReceived(headers=headers):
             read = {name: bytes(value).decode(errors="replace") for name, value in headers}

@@ -1,6 +1,6 @@
-"""HTTP checks: 2xx is passing, 429 is a warning.
+"""HTTP checks: status 2xx is passing, 429 is a warning, and any other status is critical.
 
-This module uses `h11` on plain connections, because an agent may have thousands of checks
+This module uses `h11` directly on asyncio streams, because an agent may have thousands of checks
 and each connection is used only once.
 """
 
@@ -97,7 +97,7 @@ def _public(headers: dict[str, list[str]]) -> dict[str, list[str]]:
 async def _ask(
     definition: dict[str, Any], method: str, url: str, body: bytes, tail: Tail
 ) -> _Answer:
-    """Send one request and collect the response body, unless it is a redirect."""
+    """Send one request, and collect the response body in `tail` unless it is a redirect."""
     place = urlsplit(url)
     port = place.port or _PORTS.get(place.scheme, 0)
     if not port or not place.hostname:

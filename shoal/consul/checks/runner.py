@@ -34,9 +34,9 @@ LOGGER = logging.getLogger("shoal.consul.checks")
 
 #: Seconds between two searches for services that have been critical for too long.
 _REAP_INTERVAL: Final = 30.0
-#: Seconds after which an alias is updated even without a known change.
+#: Seconds after which an alias check is updated even if no change was reported.
 _ALIAS_INTERVAL: Final = 60.0
-#: Seconds after which an alias is read again after an error.
+#: Seconds that an alias check waits before retrying a failed read.
 _ALIAS_PAUSE: Final = 1.0
 #: Seconds after which a check is restarted after an unexpected error.
 PAUSE: Final = 5.0
@@ -58,7 +58,7 @@ class _Run:
     Attributes:
         task: The task that runs the check.
         reported: Set whenever a TTL check is updated.
-        last: The output of the last update.
+        last: The output of the TTL check's last update.
     """
 
     task: asyncio.Task[None]
@@ -71,10 +71,10 @@ class Checks:
 
     Args:
         local: The registered checks, which receive the results.
-        link: The connection to the state, for aliases of other nodes.
+        link: The client with which alias checks read the health of other nodes.
         token: Returns the token with which a check reads other nodes.
         news: Waits for a change in `local`, for at most the given number of seconds.
-        rng: Spreads the first runs over the first interval.
+        rng: Chooses the random delay, of up to one interval, before each check's first run.
 
     Attributes:
         output_max: The maximum size of the stored output, in bytes.
@@ -236,7 +236,10 @@ class Checks:
             self._critical_since.pop(check_id, None)
 
     async def reap(self) -> None:
-        """Deregister services whose checks were critical for `DeregisterCriticalServiceAfter`."""
+        """Deregister services that have been critical for too long, until cancelled.
+
+        The limit is the `DeregisterCriticalServiceAfter` of the critical check.
+        """
         while True:
             await asyncio.sleep(_REAP_INTERVAL)
             now = time.monotonic()

@@ -1,4 +1,4 @@
-"""Script checks: the program's exit code is the status, as with Nagios plugins."""
+"""Script checks: exit code 0 is passing, 1 is a warning, and any other code is critical."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ async def execute(command: Sequence[str], tail: Tail) -> int:
 
 
 async def kill(process: asyncio.subprocess.Process) -> None:
-    """Kill a process group leader and its whole group."""
+    """Kill the process group that `process` leads, and wait for `process` to exit."""
     with suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
     await process.wait()

@@ -1,4 +1,4 @@
-"""`shoal consul agent`: one agent as a process."""
+"""`shoal consul agent`: runs one agent in the current process."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def run(arguments: Sequence[str]) -> int:
 
 @contextmanager
 def process_id(file: Path | None) -> Iterator[None]:
-    """Write this process's ID to a PID file, for programs that send signals to the agent."""
+    """Keep this process's ID in the PID file `file` for the duration of a `with` block."""
     if file is not None:
         file.write_text(str(os.getpid()))
     try:
@@ -96,14 +96,20 @@ def _described() -> Command:
 
 
 def allow_many_files() -> None:
-    """Raise the file descriptor limit to the maximum: each blocking query needs a connection."""
+    """Raise the soft limit on file descriptors to the hard limit.
+
+    Each blocking query holds a connection open.
+    """
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     with suppress(ValueError, OSError):  # macOS rejects the maximum that it reports
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
 
 def log_to_output(level: str) -> logging.handlers.MemoryHandler:
-    """Print the log as Consul does; buffer it until the returned handler's `capacity` is 0."""
+    """Send the log to standard output in Consul's format, and return the buffering handler.
+
+    Log lines are buffered until the caller sets the handler's `capacity` to 0.
+    """
     handler = logging.StreamHandler(sys.stdout)
     handler.setFormatter(Formatter())
     waiting = logging.handlers.MemoryHandler(_WAITING_MAX, logging.CRITICAL, handler)
@@ -186,7 +192,10 @@ async def _obey(agent: ServingAgent, signals: asyncio.Queue[signal.Signals]) -> 
 
 
 def _has_to_leave(settings: Settings, caught: signal.Signals) -> bool:
-    """Return whether a signal makes the agent leave; by default, only client agents leave."""
+    """Return whether the agent must leave the cluster before exiting on the signal `caught`.
+
+    By default, client agents leave and servers do not.
+    """
     if caught is signal.SIGINT:
         skips = settings.skip_leave_on_interrupt
         return not (settings.server if skips is None else skips)

@@ -26,7 +26,7 @@ class Target(NamedTuple):
     Attributes:
         address: `HOST:PORT`, or `http://USER:PASSWORD@HOST:PORT/PREFIX`, or `unix:///PATH`.
         token: The secret of the token to use.
-        ca_file: The CA of the agent's certificate.
+        ca_file: The file with the CA certificate that verifies the agent's certificate.
         cert_file: The client certificate.
         key_file: The private key of the client certificate.
         ca_path: A directory of CA certificates.
@@ -63,12 +63,12 @@ class Reply:
 
     @property
     def json(self) -> Any:
-        """The decoded body; None if nothing was found."""
+        """The body decoded from JSON; None if the status code is not 200."""
         return json.loads(self.body) if self.status == 200 else None
 
     @property
     def index(self) -> int:
-        """The index for a blocking query."""
+        """The `X-Consul-Index` header, to pass to the next blocking query; 0 if missing."""
         return int(self.headers.get("X-Consul-Index", "0"))
 
 
@@ -130,7 +130,7 @@ class Client:
         return self.ask("GET", path, None, options).json
 
     def put(self, path: str, value: Any = None, **options: str) -> Any:
-        """Send a value as JSON; return the decoded response, or None if it is empty."""
+        """Send `value` as JSON with PUT; return the decoded response, or None for an empty body."""
         body = None if value is None else json.dumps(value).encode()
         answer = self.ask("PUT", path, body, options)
         return answer.json if answer.body.strip() else None
@@ -145,7 +145,7 @@ class Client:
                 yield line.decode(errors="replace").rstrip("\n")
 
     def url(self, path: str, options: Mapping[str, str]) -> str:
-        """Return the URL of a request, which error messages also show."""
+        """Return the URL for a path and query parameters; error messages also show this URL."""
         every = self._options | dict(options)
         query = f"?{urlencode(every, doseq=True)}" if every else ""
         return f"{self._scheme}://{self._host}{self._prefix}{quote(path)}{query}"

@@ -17,14 +17,15 @@ from shoal.consul.command.client import RequestError
 from shoal.consul.command.line import Command, CommandError, Line, Option
 from shoal.parsing.durations import SECOND, format_duration
 
-#: The targets that are captured once, with their paths.
+#: The capture targets that are fetched only once, with their HTTP paths.
 _ONCE: Final = {
     "host": "/v1/agent/host",
     "agent": "/v1/agent/self",
     "members": "/v1/agent/members?wan=1",
 }
 _TARGETS: Final = ("metrics", "logs", *_ONCE)
-#: Target names from other versions; "" for targets that only HashiCorp Consul has.
+#: Maps the target names of other Consul versions to Shoal's names. A target that Shoal lacks maps
+#: to "".
 _FORMER: Final = {"cluster": "members", "pprof": ""}
 
 #: The minimum duration and the minimum interval, in seconds. Each capture puts load on the agent.
@@ -35,7 +36,7 @@ _VERSION: Final = 1
 
 
 def debug(line: Line) -> int:
-    """Write the archive."""
+    """Capture the agent's diagnostic data, and write the data to an archive."""
     if line.rest:
         raise CommandError("debug: Too many arguments provided, expected 0")
     duration, interval = line.seconds("duration", "2m"), line.seconds("interval", "30s")
@@ -68,7 +69,7 @@ def debug(line: Line) -> int:
 
 
 def _checked(wanted: Sequence[str], duration: float, interval: float) -> list[str]:
-    """Return the capture targets.
+    """Validate the options, and return the capture targets under Shoal's names.
 
     Raises:
         ValueError: A target is unknown, or the duration or interval is invalid.
@@ -90,7 +91,7 @@ def _checked(wanted: Sequence[str], duration: float, interval: float) -> list[st
 def _capture(
     line: Line, folder: Path, targets: Sequence[str], duration: float, interval: float
 ) -> None:
-    """Capture the static data once, and the dynamic data until the duration has elapsed."""
+    """Capture the `_ONCE` targets, and then the metrics and logs for `duration` seconds."""
     until = time.monotonic() + duration
     for name, path in _ONCE.items():
         if name in targets and (found := _ask(line, path)) is not None:
@@ -124,7 +125,10 @@ def _follow_log(line: Line, folder: Path, over: threading.Event) -> None:
 
 
 def _ask(line: Line, path: str) -> Any:
-    """Return a response, or None after an error, because a partial capture is still useful."""
+    """Return the decoded response for `path`; after an error, print the error and return None.
+
+    The command continues after an error, because a partial capture is still useful.
+    """
     path, _, option = path.partition("?")
     try:
         return line.client.get(path, **dict([option.split("=")] if option else []))

@@ -1,7 +1,8 @@
 """`shoal consul exec`: runs a command on many nodes.
 
-The command is written under a key that a session has locked. An event notifies all agents. The
-agents that allow remote execution run the command, and write its output under the same key.
+The job is written to a key that a session has locked, and a user event then notifies all agents.
+Each agent that allows remote execution runs the job, and writes the output to keys under the same
+prefix.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from shoal.consul.command.lock import session
 from shoal.parsing.durations import SECOND
 from shoal.process.terminal import say
 
-#: The default time without output after which the command exits.
+#: The default for `-wait`: `consul exec` exits after this time without output from any node.
 _QUIET: Final = "2s"
 #: Seconds to wait for the job to replicate to all servers.
 _SETTLING: Final = 0.2
@@ -30,7 +31,7 @@ _FAILED: Final = 2
 
 @define
 class Progress:
-    """The output so far.
+    """The results of a job that `consul exec` has received so far.
 
     Attributes:
         seen: The keys that were printed.
@@ -43,7 +44,7 @@ class Progress:
     codes: dict[str, int] = field(factory=dict)
 
     def take(self, prefix: str, entries: list[Mapping[str, Any]]) -> bool:
-        """Print the new entries; return whether there are any."""
+        """Record and print the entries not seen before; return whether there were any."""
         news = [entry for entry in entries if entry["Key"] not in self.seen]
         for entry in sorted(news, key=lambda entry: int(entry["CreateIndex"])):
             self.seen.add(entry["Key"])
@@ -87,7 +88,7 @@ def run_everywhere(line: Line) -> int:
 
 
 def _follow(line: Line, place: str) -> Progress:
-    """Print the output, until the wait for more output times out."""
+    """Print the nodes' output until no node has written anything for the `-wait` duration."""
     progress, index = Progress(seen={f"{place}job"}), 0
     quiet = line.seconds("wait", _QUIET)
     until = time.monotonic() + quiet

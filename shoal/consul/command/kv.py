@@ -21,12 +21,12 @@ def _path(key: str) -> str:
 
 
 def _key(line: Line, *, may_lack: bool = False) -> str:
-    """Return the key argument without a leading slash, which users often add."""
+    """Return the KEY argument, with any leading slash removed."""
     return "" if may_lack and not line.rest else line.one("KEY").removeprefix("/")
 
 
 def _read_data(text: str, *, what: str = "Error! Failed to read") -> bytes:
-    """Return an argument's data: the string itself, a file for `@FILE`, or stdin for `-`."""
+    """Return an argument as bytes, reading a file for `@FILE` and standard input for `-`."""
     if text == "-":
         return sys.stdin.buffer.read()
     if not text.startswith("@"):
@@ -171,7 +171,7 @@ def export(line: Line) -> int:
 
 
 def import_(line: Line) -> int:
-    """Write keys from `export` output, or from an HTTP response (capitalised fields, nulls)."""
+    """Write the keys in the JSON that `kv export` prints, or that `GET /v1/kv/` returns."""
     data = _read_data(line.one("DATA"), what="Error! Failed to read")
     prefix = line.get("prefix").strip("/")
     try:

@@ -47,10 +47,11 @@ class Command(NamedTuple):
         run: Runs the command and returns the exit code.
         about: The description, in a sentence or two.
         takes: The arguments after the options, for the usage.
-        options: The command's own options.
+        options: The options that are specific to this command.
         asks: Whether the command contacts an agent, and so has `HTTP_OPTIONS`.
         reads: Whether the command also has `READ_OPTIONS`.
-        stopped: The exit code when a signal stops the command; None for short commands.
+        stopped: The exit code when SIGINT or SIGTERM stops the command; None to install no signal
+            handlers.
         failed: The prefix of the error message if the agent rejects the request.
     """
 
@@ -90,7 +91,7 @@ class Line:
     """The options and arguments of a command line.
 
     Attributes:
-        values: The values of the given options, in their order.
+        values: Maps the name of each given option to its values, in command-line order.
         rest: The arguments after the options.
     """
 
@@ -107,7 +108,7 @@ class Line:
             self.values.setdefault(name, []).append(value)
 
     def get(self, name: str, default: str = "") -> str:
-        """Return the last value of an option."""
+        """Return the last value given for an option, or `default` if the option is absent."""
         return self.values.get(name, [default])[-1]
 
     def has(self, name: str, *, default: bool = False) -> bool:
@@ -136,7 +137,7 @@ class Line:
             ) from None
 
     def one(self, what: str) -> str:
-        """Return the only argument."""
+        """Return the single positional argument; `what` names the argument in error messages."""
         if not self.rest:
             raise CommandError(f"Error! Missing {what} argument")
         if len(self.rest) > 1:

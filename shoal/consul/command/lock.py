@@ -24,15 +24,16 @@ from shoal.consul.command.line import Command, CommandError, Line, Option
 from shoal.consul.command.signals import undisturbed
 from shoal.process.child_process import end_group
 
-#: The flags of lock keys and of semaphore keys.
+#: The values of the `Flags` field that mark lock keys and semaphore keys.
 LOCK_FLAGS: Final = 0x2DDCCBC058A50C18
 PLACES_FLAGS: Final = 0xE0F69A2BAA414DE0
 
 _TTL: Final = 15.0
 #: The maximum duration of one blocking query, in seconds.
 _WAIT: Final = 15
-#: The timeout for checking that the lock is still held, and the pause after a failure, in seconds.
-#: With the default number of retries, the total is less than the session's TTL.
+#: `_PATIENCE` is the timeout for checking that the lock is still held, and `_RETRY` is the pause
+#: after a failed check, both in seconds. With the default number of retries, the checks and pauses
+#: together take no longer than the session's TTL.
 _PATIENCE: Final = 3.0
 _RETRY: Final = 1.0
 _RETRIES: Final = 3
@@ -80,7 +81,7 @@ class Lock:
             index = self._wait(index, min(left, _WAIT))
 
     def is_held(self, within: float = 0.0) -> bool:
-        """Return whether the slot is still held, after waiting `within` seconds for a change."""
+        """Return whether the slot is still held, waiting up to `within` seconds for a change."""
         entry, index = self._entry(0, 0, _PATIENCE)
         if within and self._holds(entry):
             entry, _ = self._entry(index, within, within + _PATIENCE)
@@ -113,7 +114,10 @@ class Lock:
         return self._session in self._change(enter)
 
     def _change(self, change: Any) -> dict[str, bool]:
-        """Update and return the slot holders; return {} if another client updated them first."""
+        """Apply `change` to the slot holders, and write the result with check-and-set.
+
+        Return the new holders, or {} if another client updated the holders first.
+        """
         entry, _ = self._entry(0, 0)
         holders = self._holders(entry)
         change(holders)
@@ -160,7 +164,7 @@ class Lock:
         return (answer.json[0] if answer.status == 200 else None), answer.index
 
     def _wait(self, index: int, wait: float) -> int:
-        """Wait until the lock may be free."""
+        """Wait until the lock may be free; return the index for the next blocking query."""
         entry, seen = self._entry(index, wait)
         if entry is None or (self._limit == 1 and not entry.get("Session")):
             time.sleep(min(wait, 0.1))  # a lock delay applies after the holder crashes

@@ -1,8 +1,9 @@
 """The entry point of `shoal consul`, which finds and runs the command.
 
-Each command has an entry in `COMMANDS`. A command is defined either in the table in `simple` or in
-a module of the same name in this package. Such a module defines `COMMAND`, or `ABOUT` and
-`COMMANDS` for subcommands such as `kv get`. `agent` has its own `run`.
+Each command has an entry in `COMMANDS`. A command is defined either in `simple.COMMANDS`, or in the
+module of this package that has the command's name. Such a module defines `COMMAND`, or defines
+`ABOUT` and `COMMANDS` if the command has subcommands such as `kv get`. The module `agent` defines a
+function `run` instead.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ COMMANDS: Final = {
     "watch": "Watches for changes, and runs a command after each change",
 }
 
-#: The commands that are defined in the table in `simple`.
+#: The commands that are defined in `simple.COMMANDS`.
 _SIMPLE: Final = frozenset(
     {"event", "force-leave", "info", "join", "keygen", "leave", "logout", "monitor", "reload"}
     | {"validate", "version"}

@@ -57,7 +57,8 @@ def get_config(line: Line) -> int:
     return 0
 
 
-#: The settings to print, in this order, with the default for each one that an agent omits.
+#: The settings to print, in order, each with the value to print if the agent's response omits the
+#: setting.
 _SHOWN: Final[dict[str, Any]] = {
     "CleanupDeadServers": True,
     "LastContactThreshold": "200ms",
@@ -76,7 +77,7 @@ def _shown(value: Any) -> str:
     return str(value) if value else '""' if value is None or value == "" else "0"
 
 
-#: The setting and the parser for each option.
+#: Maps each command-line option to the autopilot setting and to the method that parses the value.
 _SETTINGS: Final[dict[str, tuple[str, Callable[[Line, str], Any]]]] = {
     "cleanup-dead-servers": ("CleanupDeadServers", Line.has),
     "last-contact-threshold": ("LastContactThreshold", Line.get),

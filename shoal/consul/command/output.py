@@ -1,7 +1,8 @@
 """Escapes control characters in untrusted text before it reaches the user's terminal.
 
 Names, descriptions, values, error messages and the output of remote commands all come from the
-cluster. Output to a file or a pipe is data, and is written unchanged.
+cluster, and are therefore untrusted. Output to a file or a pipe is written unchanged, because other
+programs may parse the output.
 """
 
 from __future__ import annotations
@@ -56,7 +57,10 @@ class _Escaping(io.RawIOBase):
 
 @contextmanager
 def escaping_terminals() -> Iterator[None]:
-    """Escape everything written to standard output and standard error, if they are terminals."""
+    """Escape control characters on standard output and standard error during a `with` block.
+
+    A stream that is not a terminal is left unchanged.
+    """
     with ExitStack() as stack:
         for stream, redirect in ((sys.stdout, redirect_stdout), (sys.stderr, redirect_stderr)):
             if stream is not None and stream.isatty():

@@ -16,10 +16,10 @@ _STOPPING: Final = frozenset({signal.SIGINT, signal.SIGTERM})
 
 @contextmanager
 def ended_by_signals(code: int) -> Iterator[None]:
-    """Turn signals into exceptions during the block, so that the block can clean up.
+    """Raise `SystemExit` on SIGINT, SIGTERM or SIGHUP, so that the `with` block can clean up.
 
     Args:
-        code: The exit code of a stopped command; systemd treats any code but 0 as a
+        code: The exit code after SIGINT or SIGTERM. systemd treats any code other than 0 as a
             failure.
     """
     if threading.current_thread() is not threading.main_thread():

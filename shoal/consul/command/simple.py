@@ -36,7 +36,7 @@ def event(line: Line) -> int:
 
 
 def force_leave(line: Line) -> int:
-    """Declare that a member has left."""
+    """Mark a failed member as left."""
     if len(line.rest) != 1:
         raise CommandError("A single node name must be specified", shows_usage=True)
     options = {"prune": "1"} if line.has("prune") else {}
@@ -88,7 +88,7 @@ def leave(line: Line) -> int:
 
 
 def logout(line: Line) -> int:
-    """Delete the token of the request."""
+    """Delete the token that authenticates the request, if a login created that token."""
     line.client.ask("POST", "/v1/acl/logout")
     return 0
 
@@ -128,7 +128,7 @@ def validate(line: Line) -> int:
 
 
 def version(_: Line) -> int:
-    """Print versions."""
+    """Print the Consul version that agents announce, and Shoal's version."""
     from shoal.consul.agent.node import VERSION  # noqa: PLC0415 - as in `validate`
 
     print(f"Consul v{VERSION}-shoal\nRevision {__version__}\n{_PROTOCOL}")

@@ -60,7 +60,7 @@ def _take_over(line: Line, state: bytes) -> int:
 
 
 def inspect(line: Line) -> int:
-    """Print the contents of a snapshot."""
+    """Print a snapshot's metadata, and the number of records of each type."""
     file = _file(line)
     data = _read(file)
     try:

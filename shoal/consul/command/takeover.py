@@ -55,7 +55,10 @@ def take_over(client: Client, records: Mapping[str, list[Record]]) -> Iterator[s
 
 
 def _rights(client: Client, records: Mapping[str, list[Record]]) -> Iterator[str]:
-    """Write policies, roles and tokens; links use names, because policies and roles get new IDs."""
+    """Write policies, roles and tokens; yield a summary line for each record type.
+
+    Links refer to policies and roles by name, because imported policies and roles get new IDs.
+    """
     policies = [record for record in records["policies"] if record["ID"] != _MANAGEMENT]
     names = {record["ID"]: record["Name"] for record in records["policies"] + records["roles"]}
 
@@ -112,8 +115,8 @@ def _queries(client: Client, records: Sequence[Record]) -> int:
 def _nodes(client: Client, records: Sequence[Record]) -> int:
     """Register nodes and their services with the last known status; return the node count.
 
-    A migrated agent later claims its node, so node IDs are omitted, and a node whose agent
-    has already joined is left unchanged. HashiCorp Consul's servers are skipped.
+    Node IDs are omitted, so that a migrated agent can later claim its node. A node whose agent has
+    already joined is left unchanged. HashiCorp Consul's servers are skipped.
     """
     here = {member["Name"] for member in client.get("/v1/agent/members")}
     gone = {part["Node"] for part in records if (part["Service"] or {}).get("ID") == "consul"}

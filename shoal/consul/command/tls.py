@@ -36,8 +36,7 @@ _READABLE: Final = 0o644
 _PRIVATE: Final = 0o600
 
 _SERVER, _CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
-#: The allowed uses of each kind of certificate. Agents are both TLS clients and TLS
-#: servers.
+#: The extended key usages of each kind of certificate. Agents are both TLS clients and TLS servers.
 _USES: Final = {"server": (_SERVER, _CLIENT), "client": (_CLIENT, _SERVER), "cli": ()}
 
 
@@ -156,7 +155,7 @@ def _issuer(ca: x509.Certificate) -> x509.AuthorityKeyIdentifier:
 
 
 def _check_names(ca: x509.Certificate, names: Sequence[str]) -> None:
-    """Reject names that violate the CA's name constraints: the certificate would be invalid."""
+    """Reject DNS names that violate the CA's name constraints."""
     try:
         known = ca.extensions.get_extension_for_class(x509.NameConstraints).value
     except x509.ExtensionNotFound:

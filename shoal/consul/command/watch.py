@@ -31,11 +31,12 @@ _KINDS: Final = {
 
 
 def watch(line: Line, handle: Handler | None = None) -> int:
-    """Run a command after each change; without a command, print the current state.
+    """Run a command after each change; without a command, print the current result once.
 
     Args:
         line: The command line.
-        handle: Called with the state and its index after each change, instead of a command.
+        handle: If given, called after each change instead of the command, with the result as JSON
+            and the result's index.
     """
     kind = line.get("type")
     if not kind:
@@ -67,7 +68,7 @@ def _options(line: Line, kind: str) -> dict[str, Any]:
 
 
 def _ask(line: Line, kind: str, path: str, index: int) -> tuple[Any, int]:
-    """Return the state and its index, once the index differs from the given index."""
+    """Run a blocking query from `index`, and return the result and the result's index."""
     options = _options(line, kind) | ({"index": str(index)} if index else {})
     answer = line.client.ask("GET", path, None, options, timeout=None, may_lack=True)
     found = answer.json
@@ -96,7 +97,7 @@ def _follow(line: Line, kind: str, path: str, handle: Handler) -> int:
 
 
 def _run(line: Line, text: str, index: int) -> None:
-    """Run the command, with the state on its standard input."""
+    """Run the watch's command, with the JSON result `text` on its standard input."""
     in_shell = line.has("shell", default=True)
     command: Any = " ".join(line.rest) if in_shell else line.rest
     try:

@@ -2,10 +2,10 @@
 
 | module | responsibility |
 |---|---|
-| resolver | the answers, from the state of the cluster |
+| resolver | the lookup of answers in the cluster state |
 | recursion | forwarding of queries for other domains to upstream servers |
 | messages | encoding and decoding; truncation to the client's size limit |
-| server | the sockets |
+| server | the UDP and TCP listeners |
 
-`rules/dns_*.py` define the meaning of a name and its records.
+The modules `rules/dns_*.py` parse DNS names and build the records of an answer.
 """

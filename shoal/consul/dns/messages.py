@@ -33,7 +33,8 @@ _UDP_HEADER: Final = 8
 #: KiB, but parsing a query of that size takes a quarter of a second.
 _QUESTION_MAX: Final = 4096
 _HEADER: Final = 12
-#: The first offset that a compression pointer cannot encode, and a pointer's marker bits.
+#: `_POINTERS_END` is the smallest offset that a compression pointer cannot encode. `_POINTER` holds
+#: the two bits that mark a pointer.
 _POINTERS_END: Final = 0x4000
 _POINTER: Final = 0xC000
 _LABEL_MAX, _NAME_MAX = 63, 255
@@ -52,7 +53,7 @@ class Question:
     Attributes:
         message: The whole message.
         name: The name as it was sent, with a trailing dot.
-        type: "A", "SRV", ...
+        type: The query type, such as "A" or "SRV".
     """
 
     message: dns.message.Message
@@ -78,7 +79,10 @@ def read_question(data: bytes) -> Question | None:
 
 
 def refuse(data: bytes) -> bytes | None:
-    """Return the error response to a message that `read_question` rejects; None to drop it."""
+    """Return the error response to a message that `read_question` rejected.
+
+    Return None if the message must be dropped without a response.
+    """
     if len(data) < _HEADER:
         return None
     id_, flags = struct.unpack_from("!HH", data)
@@ -128,7 +132,7 @@ def write_answer(
 
 
 def _fitting(question: Question, answer: Answer, size: int, *, compress: bool) -> Answer:
-    """Truncate an answer to the records that fit, keeping at least one record."""
+    """Truncate an answer to the records that fit in `size` bytes, keeping at least one record."""
     low, high = 0, len(answer.records)
     while low < high:
         middle = (low + high + 1) // 2
@@ -141,7 +145,7 @@ def _fitting(question: Question, answer: Answer, size: int, *, compress: bool) -
 
 
 def _first(answer: Answer, count: int) -> Answer:
-    """Return an answer with only its first records and their additional records."""
+    """Return `answer` with only its first `count` records and their additional records."""
     records = answer.records[:count]
     wanted = {record.data[-1] for record in records if record.type in {"SRV", "CNAME"}}
     additional = [record for record in answer.additional if record.name in wanted]
@@ -166,7 +170,7 @@ def _options(question: Question, answer: Answer) -> bytes:
 
 
 class _Writer:
-    """Writes a message; with `compress`, a repeated name is a pointer to its first occurrence."""
+    """Encodes a message; with `compress`, a repeated name becomes a compression pointer."""
 
     def __init__(self, *, compress: bool) -> None:
         self.out = bytearray()
@@ -246,7 +250,7 @@ def _packed(address: str) -> bytes:
 
 @lru_cache(maxsize=4096)
 def _is_writable(record: Record) -> bool:
-    """Return whether a record is valid in DNS; a node name may exceed the label size limit."""
+    """Return whether a record's names fit DNS's size limits; a node name may be too long."""
     names = record.name, *(field for field in record.data if isinstance(field, str))
     return record.type == "TXT" or all(map(_is_name, names))
 

@@ -34,7 +34,7 @@ class Recursion:
     async def ask(
         self, message: dns.message.Message, *, is_tcp: bool = False
     ) -> dns.message.Message | None:
-        """Return the first answer that is not an error, or None."""
+        """Return the first recursor response with the code NOERROR or NXDOMAIN, or None."""
         for host, port in self._servers:
             try:
                 ask = dns.asyncquery.tcp if is_tcp else dns.asyncquery.udp
@@ -47,7 +47,7 @@ class Recursion:
         return None
 
     async def look_up(self, name: str, kind: str) -> list[Record]:
-        """Return the address records of a name, and the CNAME records that point to them.
+        """Return the address records of a name, and the CNAME records that lead to the addresses.
 
         Args:
             name: The name.
@@ -66,7 +66,7 @@ class Recursion:
 
 
 def _split(server: str) -> tuple[str, int]:
-    """Return an address and its port.
+    """Split a recursor's address into host and port; the port defaults to 53.
 
     >>> _split("10.0.0.1"), _split("10.0.0.1:5353"), _split("[::1]:53"), _split("::1")
     (('10.0.0.1', 53), ('10.0.0.1', 5353), ('::1', 53), ('::1', 53))

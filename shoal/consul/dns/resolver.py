@@ -35,13 +35,13 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 
-#: The maximum number of names that are followed to find an address.
+#: The maximum number of host names that are followed in a chain to find an IP address.
 _HOPS_MAX: Final = 3
 #: The maximum number of servers in an NS or SOA answer.
 _SERVERS_MAX: Final = 3
 #: The maximum number of cached read results. A result is valid until the state changes.
 _FOUND_MAX: Final = 1024
-#: The record types that resolve to an address, for each query type.
+#: For each query type, the record types that are kept when a host name is resolved to an address.
 _LEADING: Final = {"A": {"A", "CNAME"}, "AAAA": {"AAAA", "CNAME"}, "ANY": {"A", "AAAA", "CNAME"}}
 
 
@@ -67,7 +67,10 @@ class Resolver:
         self.recursion = Recursion(settings.recursors, self.config.recursor_timeout)
 
     async def answer(self, name: str, kind: str) -> Answer | None:
-        """Return the answer for a name in the Consul domain; None for other names."""
+        """Return the answer for a name in the Consul domain, or for a reverse lookup.
+
+        Return None for a name in another domain, and for a reverse lookup of an unknown address.
+        """
         target = read_name(name, self._domains, is_srv=kind == "SRV")
         if target.kind is Kind.FOREIGN:
             return None
@@ -151,7 +154,7 @@ class Resolver:
         return evolve(answer, for_subnet=True)
 
     async def _reverse(self, name: str, address: str) -> Answer | None:
-        """Return the name for an address; None if the question must go to the recursors."""
+        """Return the PTR answer for an address; None if no node or service has that address."""
         owner = await self._recall("", names.owner, address) if address else None
         if owner is None:
             return None
@@ -173,7 +176,7 @@ class Resolver:
     async def _look_up(
         self, names: Iterable[str], kind: str, hops: int
     ) -> Mapping[str, list[Record]]:
-        """Return the records that resolve host names to addresses of the requested type."""
+        """Resolve host names to address records of the type `kind`, keyed by host name."""
         wanted = kind if kind in _LEADING else "ANY"
         rooted_names = dict.fromkeys(rooted(name) for name in names if name)
         return {name: await self._follow(name, wanted, hops - 1) for name in rooted_names}
@@ -211,7 +214,10 @@ class Resolver:
         *args: P.args,
         **options: P.kwargs,
     ) -> Any:
-        """Read the state through a cache, because DNS queries are far more frequent than changes.
+        """Read the state as `_read` does, caching the result until the state changes.
+
+        DNS queries are far more frequent than changes. Only a server's stale reads of the local
+        datacenter are cached.
 
         Raises:
             ConsulError: The datacenter is unreachable, or rejects the request.
@@ -229,7 +235,7 @@ class Resolver:
         return self._found[key]
 
     def _request(self, datacenter: str) -> Request:
-        """Return the equivalent HTTP request for a read."""
+        """Return a `Request` that carries the datacenter and consistency mode of a DNS lookup."""
         options = {"stale": [""]} if self.config.allow_stale else {}
         if datacenter:
             options["dc"] = [datacenter]

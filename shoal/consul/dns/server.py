@@ -20,8 +20,8 @@ LOGGER = logging.getLogger("shoal.consul.dns")
 
 #: The maximum number of concurrent queries. Further queries are dropped, and clients retry them.
 _OPEN_MAX: Final = 4096
-#: The maximum number of connections, and the idle timeout in seconds. Beyond the maximum, the
-#: connection that has been idle longest is closed.
+#: The maximum number of TCP connections, and their idle timeout in seconds. When a new connection
+#: exceeds the maximum, the server closes the connection that has been idle longest.
 _CONNECTIONS_MAX: Final = 256
 _IDLE_MAX: Final = 10.0
 
@@ -89,7 +89,7 @@ class DnsServer(asyncio.DatagramProtocol):
             task.add_done_callback(self._open.discard)
 
     def error_received(self, error: Exception) -> None:
-        """Ignore the error, because the client is unreachable (asyncio calls this)."""
+        """Ignore a socket error, which means that a client is unreachable (asyncio calls this)."""
 
     async def _reply(self, data: bytes, source: tuple[str, int]) -> None:
         answer = await self._answer(data, is_tcp=False)

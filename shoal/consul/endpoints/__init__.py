@@ -1,4 +1,4 @@
-"""The endpoints of the HTTP API: one module for each family of paths."""
+"""The endpoints of the HTTP API: one module for each group of paths."""
 
 from shoal.consul.endpoints import (
     absent,

@@ -30,7 +30,7 @@ from shoal.consul.web.response import Response, empty, json_of, text_of
 from shoal.consul.web.routes import route
 from shoal.parsing.durations import SECOND
 
-#: The replication status that the primary datacenter reports.
+#: The replication status that an agent reports if the agent does not replicate ACLs.
 NOT_REPLICATED: Final = {
     "Enabled": False,
     "Running": False,
@@ -86,7 +86,7 @@ Endpoint = Callable[["Agent", Request], Awaitable[Response]]
 
 
 def with_acl(endpoint: Endpoint) -> Endpoint:
-    """Reject all requests to an endpoint while ACLs are disabled."""
+    """Wrap an endpoint so that every request is rejected with 401 while ACLs are disabled."""
 
     @wraps(endpoint)
     async def answer(agent: Agent, request: Request) -> Response:
@@ -98,7 +98,7 @@ def with_acl(endpoint: Endpoint) -> Endpoint:
 
 
 def present(reply: Reply) -> Response:
-    """Return the value that was read; reject the request if the value is None."""
+    """Return the reply's value as JSON; raise 403 "ACL not found" if the value is None."""
     if reply.value is None:
         raise ConsulError(403, "ACL not found", reply.headers)
     return json_of(reply.value, headers=reply.headers)
@@ -298,7 +298,7 @@ async def create_token(agent: Agent, request: Request) -> Response:
 
 
 def _check_method(body: dict[str, Any]) -> None:
-    """Reject a token that claims to come from a login."""
+    """Reject a token that sets `AuthMethod`, which only a login may set."""
     if body.get("AuthMethod"):
         refuse(500, "AuthMethod field is disallowed outside of Login")
 
@@ -333,7 +333,7 @@ async def token(agent: Agent, request: Request) -> Response:
 @route("PUT", "/v1/acl/token/")
 @with_acl
 async def update_token(agent: Agent, request: Request) -> Response:
-    """Replace a token's permissions; with `/clone`, create a copy of the token."""
+    """Update a token; if the path ends with `/clone`, create a copy of the token instead."""
     body = _decode(request, _TOKEN, "Token")
     if request.rest.endswith("/clone"):
         source = request.rest.removesuffix("/clone")
@@ -352,7 +352,10 @@ async def update_token(agent: Agent, request: Request) -> Response:
 @route("DELETE", "/v1/acl/token/")
 @with_acl
 async def delete_token(agent: Agent, request: Request) -> Response:
-    """Delete a token, except the request's own token, which may be the last management token."""
+    """Delete a token.
+
+    A request may not delete its own token, because that may be the last management token.
+    """
     accessor, access = _named(request, "token"), await agent.access(request)
     reply = await agent.read(request, tokens.own, agent.token(request))
     own = reply.value or {}

@@ -22,7 +22,8 @@ from shoal.metrics import CONTENT_TYPE
 
 _TOKEN: Final = Shape("api.AgentToken", {"Token": TEXT})
 
-#: The agent's own tokens, by name in the path, including the names before Consul 1.4.
+#: Maps the token names in `/v1/agent/token/NAME`, including the names before Consul 1.4, to the
+#: keys of `Agent.tokens`.
 TOKENS: Final = {
     "default": "default",
     "agent": "agent",
@@ -39,7 +40,7 @@ if TYPE_CHECKING:
 
 
 async def need_agent(agent: Agent, request: Request, level: Level) -> None:
-    """Reject a request whose token lacks a permission for this agent."""
+    """Reject a request whose token lacks the access `level` on this agent's `agent` resource."""
     access = await agent.access(request)
     if not access.allows("agent", agent.settings.node_name, level):
         raise denied()
@@ -134,7 +135,7 @@ async def maintenance(agent: Agent, request: Request) -> Response:
 
 
 def is_on(request: Request, option: str) -> bool:
-    """Return whether an option is given and not false."""
+    """Return whether a query parameter has a value other than "", "0", "f" or "false"."""
     return request.get(option) not in {"", "0", "f", "false"}
 
 
@@ -142,7 +143,7 @@ def read_enable(request: Request) -> bool:
     """Return the value of `?enable=`.
 
     Raises:
-        ConsulError: The option is missing, or neither true nor false.
+        ConsulError: The parameter is missing, or is neither true nor false.
     """
     if not request.has("enable"):
         refuse(400, "Missing value for enable")

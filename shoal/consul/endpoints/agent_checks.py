@@ -129,7 +129,10 @@ async def _report(agent: Agent, request: Request, status: str, output: str) -> R
 
 
 def cut_output(check: LocalCheck, output: str, most: int) -> str:
-    """Return a check's output; if it is too long, truncate it and append the original size."""
+    """Return `output`, truncated to the check's size limit, which `most` caps.
+
+    A truncated output ends with a note that gives the original size.
+    """
     limit = output_max(check.definition, most)
     size = len(output.encode())
     if size <= limit:
@@ -141,8 +144,8 @@ def cut_output(check: LocalCheck, output: str, most: int) -> str:
 async def need_replaced(agent: Agent, request: Request, ids: Iterable[str]) -> None:
     """Reject a token that may not write the existing checks with the given IDs.
 
-    Deviation: Consul lets a client that registers a service take over other services'
-    checks.
+    Deviation from Consul: Consul lets a client that registers a service replace the checks of other
+    services.
     """
     for id_ in ids:
         if (check := agent.local.checks.get(id_)) is not None:
@@ -150,7 +153,7 @@ async def need_replaced(agent: Agent, request: Request, ids: Iterable[str]) -> N
 
 
 async def _need(agent: Agent, request: Request, service: str) -> None:
-    """Reject a token that may not write a service's checks; "" means the node's checks."""
+    """Reject a token that may not write the checks of `service`, or of the node if it is ""."""
     access = await agent.access(request)
     if service:
         if not access.allows("service", service, WRITE):

@@ -55,7 +55,11 @@ async def need_service(agent: Agent, request: Request, name: str) -> None:
 
 
 async def may_change(agent: Agent, request: Request, id_: str) -> bool:
-    """Return whether a service is registered locally; reject a token that may not write it."""
+    """Return whether the service `id_` is registered at this agent.
+
+    Reject the request if its token may not write the service. If ACLs are enabled, an unknown
+    service is also rejected.
+    """
     known = agent.local.services.get(id_)
     if known is not None:
         await need_service(agent, request, known.record["Service"])
@@ -169,7 +173,7 @@ async def health_by_id(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/agent/health/service/name/")
 async def health_by_name(agent: Agent, request: Request) -> Response:
-    """Return the health of a service's instances; the least healthy sets the HTTP status code."""
+    """Return the health of a service's local instances; the worst sets the HTTP status code."""
     access = await agent.access(request)
     if not request.rest:
         refuse(500, "Bad request: Missing service Name")
@@ -225,7 +229,7 @@ def health_of(agent: Agent, record: Definition | None) -> dict[str, Any]:
     }
 
 
-#: Fields that the agent's checks lack, with their values in Consul's responses.
+#: The fields that Consul's health responses add to or override in a check, with their values.
 _PLAIN = {
     "ServiceTags": None,
     "Type": "",

@@ -28,7 +28,7 @@ async def change(
     *args: P.args,
     **options: P.kwargs,
 ) -> T:
-    """Change tokens, policies or roles in the authoritative datacenter, which may be remote.
+    """Run an ACL write; retry in the primary datacenter if the local one is not authoritative.
 
     Raises:
         ConsulError: The function rejected the request.
@@ -55,17 +55,18 @@ async def access_there(agent: Agent, request: Request) -> Access:
 
 
 async def need_write(agent: Agent, request: Request) -> None:
-    """Reject a request without ACL write permission, before anything else is done."""
+    """Reject a request whose token lacks ACL write permission."""
     access = await agent.access(request)
     if not access.allows("acl", "", WRITE):
         raise denied()
 
 
 async def check_rules(agent: Agent, request: Request, text: str, *, legacy: bool = False) -> None:
-    """Reject rules that grant nothing.
+    """Reject ACL rules that grant nothing, such as `agent = "read"` without a block.
 
-    The state machine cannot do this check, because older servers accept such rules, and all servers
-    must apply each log entry identically. The state machine detects all other errors in rules.
+    The state machine cannot do this check, because servers of older versions accept such rules, and
+    all servers must apply each log entry identically. The state machine detects all other errors in
+    rules.
     """
     try:
         read_rules(text, legacy=legacy, is_new=True)

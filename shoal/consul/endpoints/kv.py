@@ -42,7 +42,7 @@ def _as_list(entry: Record | None) -> list[Record]:
 
 
 async def _list(agent: Agent, request: Request) -> Response:
-    """Return the keys below a prefix, or their names."""
+    """Return the entries under a prefix or, with `?keys`, only their key names."""
     if request.has("keys"):
         separator = request.get("separator") or request.get("seperator")
         reply = await agent.read_json(request, None, keys.names, request.rest, separator)

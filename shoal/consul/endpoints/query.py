@@ -53,7 +53,7 @@ _QUERY: Final = Shape(
 
 
 def _read(request: Request) -> dict[str, Any]:
-    """Return the query in the body, with the defaults of missing fields."""
+    """Return the prepared query in the request body, with defaults for the missing fields."""
     body = request.decode(_QUERY)
     template, service = body.get("Template", {}), body.get("Service", {})
     failover = service.get("Failover", {})
@@ -104,7 +104,7 @@ async def create(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/query/")
 async def get(agent: Agent, request: Request) -> Response:
-    """Return a list that contains one query."""
+    """Return a list that contains the prepared query with the ID in the path."""
     reply = await agent.read(request, queries.query, request.rest)
     return json_of(_found(reply), headers=reply.all_headers)
 
@@ -135,7 +135,7 @@ def _meta(reply: Reply) -> dict[str, Any]:
 
 @route("GET", "/v1/query/*/execute")
 async def execute(agent: Agent, request: Request) -> Response:
-    """Execute a query and return the matching instances, failing over to other datacenters."""
+    """Execute a prepared query; if no local instance matches, fail over to other datacenters."""
     limit = request.get("limit")
     if limit and not re.fullmatch(r"[-+]?[0-9]+", limit):
         refuse(500, f'Bad limit: strconv.Atoi: parsing "{limit}": invalid syntax')

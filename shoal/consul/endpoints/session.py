@@ -80,7 +80,7 @@ async def renew(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/session/info/")
 async def info(agent: Agent, request: Request) -> Response:
-    """Return a list that contains one session."""
+    """Return a list that contains the session with the ID in the path, if the session exists."""
     reply = await agent.read_json(request, None, sessions.info, request.named("Missing session"))
     return json_of(reply.value, headers=reply.headers)
 

@@ -2,11 +2,11 @@
 
 | module | responsibility |
 |---|---|
-| jwt.py | auth methods of type `jwt`: their settings, and the check of a token |
-| kubernetes.py | auth methods of type `kubernetes`, whose API server checks the token |
+| jwt.py | the settings and the token verification of `jwt` auth methods |
+| kubernetes.py | `kubernetes` auth methods, for which the Kubernetes API verifies the token |
 | bindings.py | binding rules: the roles and identities that a login grants |
 | fetching.py | requests to the servers that issue tokens |
 | service.py | the exchange of a bearer token for a Consul token, on a server |
 
-Auth methods, binding rules and tokens are records of `state.auth_methods`.
+The module `state.auth_methods` stores auth methods, binding rules and the tokens of logins.
 """

@@ -20,14 +20,14 @@ FIELDS: Final[Mapping[str, Fields]] = {
     "kubernetes": {"serviceaccount": dict.fromkeys(("namespace", "name", "uid"), TEXT)},
 }
 
-#: The types of binding rules, and the names that each type may bind.
+#: The types of binding rules, each with the pattern that a bound name must match.
 BIND_TYPES: Final = {
     "service": re.compile(r"[a-z0-9]([a-z0-9\-_]{0,254}[a-z0-9])?"),
     "node": re.compile(r"[a-z0-9]([a-z0-9\-_]{0,254}[a-z0-9])?"),
     "role": re.compile(r"[A-Za-z0-9\-_]{1,256}"),
 }
 
-#: Matches a variable or an escaped variable.
+#: Matches a variable `${NAME}`, or the escape sequence `$${`.
 _VARIABLE: Final = re.compile(r"\$\$\{|\$\{\s*([^{}]*?)\s*\}")
 
 
@@ -36,8 +36,9 @@ class Identity:
     """The identity that an auth method reports for the owner of a bearer token.
 
     Attributes:
-        fields: The values for selectors, as `FIELDS` defines them.
-        variables: The values for bind names, such as "value.nomad_service".
+        fields: The values that selectors can test, in the structure that `FIELDS` defines.
+        variables: The values that bind names can interpolate, by a name such as
+            "value.nomad_service".
     """
 
     fields: Mapping[str, Any]
@@ -45,7 +46,7 @@ class Identity:
 
 
 def fill(template: str, variables: Mapping[str, str]) -> str:
-    """Return a string with its variables substituted, in lower case.
+    """Substitute the variables in `template`, and convert the result to lower case.
 
     Raises:
         ValueError: A variable is unknown.

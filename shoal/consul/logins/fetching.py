@@ -21,8 +21,8 @@ from shoal.consul.logins.jwt import Settings
 _PATIENCE: Final = 10.0
 _ANSWER_MAX: Final = 1 << 20
 
-#: Seconds for which keys are cached, and the minimum interval in seconds between refetches for an
-#: unknown key.
+#: `KEPT` is the number of seconds for which an issuer's keys are cached. `PAUSE` is the minimum
+#: interval in seconds between two requests that logins cause for the keys of one issuer.
 KEPT: Final = 300.0
 PAUSE: Final = 10.0
 
@@ -43,7 +43,8 @@ async def fetch(
         body: The value to send as JSON; None for a GET request.
 
     Raises:
-        ConsulError: The server does not respond, or the response is not JSON.
+        ConsulError: The URL is not HTTP or HTTPS, the server does not respond, the status is not
+            200 or 201, or the response is not JSON.
     """
     if urlsplit(url).scheme not in {"http", "https"}:
         raise ConsulError(500, f"not an HTTP or HTTPS URL: {url}")

@@ -24,7 +24,8 @@ ALGORITHMS: Final = (
     *("RS256", "RS384", "RS512", "ES256", "ES384", "ES512", "PS256", "PS384", "PS512", "EdDSA"),
 )
 
-#: The default validity of a token with only one timestamp, and the clock skew, in seconds.
+#: The default lifetime of a token that lacks a start time or an expiration time, and the default
+#: clock skew, both in seconds.
 _LEEWAY, _SKEW = 150.0, 60.0
 
 CONFIG: Final = Shape(
@@ -55,12 +56,14 @@ class Settings:
         keys: The public keys, in PEM.
         keys_url: The URL of a JSON Web Key Set, instead of `keys`.
         discovery_url: The issuer's OIDC discovery URL, instead of `keys` or `keys_url`.
-        authority: The CA of that server's certificate, in PEM; "" for the system's CAs.
+        authority: The CA certificate, in PEM, that verifies the server at `keys_url` or
+            `discovery_url`; "" for the system's CAs.
         algorithms: The allowed algorithms.
-        audiences: The allowed audiences; any one of them suffices.
-        issuer: The issuer; "" for any.
-        claims: Maps claims to the names of the attributes that they become.
-        lists: Maps list claims to the names of the attributes that they become.
+        audiences: The allowed audiences. A token must name at least one of them.
+        issuer: The issuer that a token must name; "" for any issuer.
+        claims: Maps claim names to the attribute names that binding rules use as `value.NAME`.
+        lists: Maps the names of list claims to the attribute names that binding rules use as
+            `list.NAME`.
         expiration_leeway: Seconds for which a token without an expiration time is valid.
         start_leeway: Seconds for which a token with only an expiration time is valid before that
             time.
@@ -119,7 +122,7 @@ def read_settings(config: dict[str, Any]) -> Settings:
 
 
 def _leeway(nanoseconds: int, default: float) -> float:
-    """Return a leeway in seconds; as in Consul, 0 selects the default and negatives mean 0."""
+    """Convert a leeway to seconds; as in Consul, 0 means `default` and a negative means 0."""
     return default if nanoseconds == 0 else max(0.0, nanoseconds / SECOND)
 
 
@@ -156,7 +159,7 @@ def verify(token: str, keys: Iterable[Any], settings: Settings) -> dict[str, Any
 
 
 def _check_times(claims: dict[str, Any], settings: Settings) -> None:
-    """Reject a token without any time claim; derive missing time claims from the others."""
+    """Reject a token without time claims, and apply the leeway if only some claims are present."""
     begin = max(float(claims.get(name, 0)) for name in ("nbf", "iat"))
     end, now = float(claims.get("exp", 0)), time.time()
     if not begin and not end:

@@ -40,7 +40,7 @@ class LoginService:
 
     Args:
         datacenter: The name of the local datacenter.
-        link: The connection to the state.
+        link: The client that reads and writes the replicated state.
         node: The local server, whose replica has the secret of the servers' own token.
     """
 
@@ -51,7 +51,7 @@ class LoginService:
         self._keys = KeySets()
 
     async def log_in(self, method: str, token: str, meta: dict[str, str]) -> Record:
-        """Return a new Consul token.
+        """Verify a bearer token, and create and return a new Consul token.
 
         Args:
             method: The name of the auth method.
@@ -127,7 +127,7 @@ def encode_login(method: str, token: str, meta: dict[str, str]) -> bytes:
 
 
 async def check_method(method: Record) -> None:
-    """Validate an auth method, which includes fetching its issuer's keys.
+    """Validate an auth method; for a `jwt` method with a key URL, also fetch the issuer's keys.
 
     Raises:
         ConsulError: The auth method is invalid, or the issuer does not respond.

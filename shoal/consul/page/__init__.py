@@ -2,12 +2,12 @@
 
 | file | responsibility |
 |---|---|
-| index.html | the frame: navigation, token, datacenter |
+| index.html | the page layout: navigation, token field and datacenter selector |
 | style.css | the light and dark themes |
-| main.js | view selection, and the frame's controls |
+| main.js | view selection, and the controls of the page layout |
 | agent.js | requests to the agent, and waiting for changes |
 | dom.js | DOM elements; user-supplied text is never parsed as markup |
-| views/*.js | services, nodes, keys, servers, the map |
+| views/*.js | the views of services, nodes, keys, servers and the network map |
 
 There is no build step, and the browser loads nothing from other servers.
 """

@@ -24,7 +24,7 @@ class BadArchive(ValueError):
 
 
 def pack(meta: dict[str, Any], state: bytes) -> bytes:
-    """Return an archive.
+    """Return a snapshot archive that contains the metadata `meta` and the data `state`.
 
     >>> unpack(pack({"Index": 7}, b"all"))
     ({'Index': 7}, b'all')

@@ -40,8 +40,10 @@ class Streak:
     The first result takes effect immediately.
 
     Attributes:
-        successes_needed: Consecutive results needed before the status improves.
-        failures_needed: Consecutive critical results needed before the status is critical.
+        successes_needed: The number of consecutive passing or warning results needed before such a
+            result takes effect.
+        failures_needed: The number of consecutive critical results needed before the status becomes
+            critical.
 
     >>> streak = Streak(0, 2)
     >>> [streak.counts(status) for status in ("passing", "critical", "critical")]
@@ -57,7 +59,7 @@ class Streak:
         self._successes, self._failures = self.successes_needed, self.failures_needed
 
     def counts(self, status: str) -> bool:
-        """Return whether a result takes effect on the check's status."""
+        """Record a result, and return whether the result must be applied to the check."""
         if status == CRITICAL:
             self._failures, self._successes = self._failures + 1, 0
             return self._failures >= self.failures_needed
@@ -96,12 +98,12 @@ class Tail:
 
 
 def seconds(definition: Mapping[str, Any], name: str, default: float) -> float:
-    """Return a duration field of a check definition."""
+    """Return a duration field of a check definition in seconds; `default` if it is 0 or missing."""
     return definition.get(name, 0) / SECOND or default
 
 
 def output_max(definition: Mapping[str, Any], limit: int = 0) -> int:
-    """Return the limit on a check's output in bytes: the check's limit, capped by the agent's.
+    """Return a check's output limit in bytes: its `OutputMaxSize`, capped by the agent's `limit`.
 
     >>> output_max({}), output_max({}, 9), output_max({"OutputMaxSize": 5}, 9)
     (4096, 9, 5)

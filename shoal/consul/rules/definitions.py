@@ -1,4 +1,4 @@
-"""Definitions of services and checks, as clients send them to agents: their shapes and limits.
+"""Parses and validates the service and check definitions that clients send to agents.
 
 Source: Consul agent/structs/service_definition.go, check_type.go; agent/agent.go.
 """
@@ -90,7 +90,7 @@ _CHECK_TYPE: Final = Shape("CheckType", _CHECK, aliases=_aliases(_CHECK) | _ARGU
 
 
 def _check_type(value: Any, field: str) -> Definition:
-    """Read a check inside a service definition; a repeated reference to the service is ignored."""
+    """Read a check that is nested in a service definition, ignoring its `ServiceID` and `Token`."""
     check = _CHECK_TYPE(value, field)
     return {name: part for name, part in check.items() if name not in _OWN}
 

@@ -56,7 +56,7 @@ class Answer:
 
 _PORT_MAX: Final = 0xFFFF
 
-#: The query types that an address of each IP version answers.
+#: The query types whose answers may include an address, for IPv4 and for IPv6.
 _FOR_IPV4: Final = frozenset({"A", "ANY", "NS", "SRV", "TXT"})
 _FOR_IPV6: Final = frozenset({"AAAA", "ANY", "NS", "SRV", "TXT"})
 #: The query types for which a node has records.
@@ -84,9 +84,10 @@ def node_answer(
 
 
 def meta_records(name: str, ttl: int, node: Mapping[str, Any]) -> Iterator[Record]:
-    """Yield a node's `Meta` as text: `key=value`, or the value alone for keys with "rfc1035-".
+    """Yield a TXT record `key=value` for each pair in a node's `Meta`.
 
-    User-defined pairs come first, because the answer may be truncated.
+    If the key begins with "rfc1035-", the record contains only the value. User-defined pairs come
+    first, because the answer may be truncated.
     """
     pairs = (node.get("Meta") or {}).items()
     for key, value in sorted(pairs, key=lambda pair: pair[0].startswith("consul-")):
@@ -113,7 +114,7 @@ def address_records(name: str, kind: str, ttl: int, address: str, known: Known) 
 
 @lru_cache(maxsize=4096)
 def is_ip(address: str) -> bool:
-    """Return whether an address is numeric, and not a host name."""
+    """Return whether a string is an IP address rather than a host name."""
     try:
         ip_address(address)
     except ValueError:
@@ -133,7 +134,7 @@ def is_healthy(instance: Mapping[str, Any], *, only_passing: bool) -> bool:
 
 
 def names_to_follow(kind: str, instances: Iterable[Mapping[str, Any]]) -> list[str]:
-    """Return the addresses that are host names, which the answer may need to resolve."""
+    """Return the instances' addresses that are host names; only the first unless `kind` is SRV."""
     names = [place for place in map(address_of, instances) if not is_ip(place)]
     return names if kind == "SRV" else names[:1]
 
@@ -148,8 +149,9 @@ def service_answer(
 ) -> Answer:
     """Return the answer with the addresses of a service's instances.
 
-    A CNAME is returned only if there is no address, and at most one is returned, because a name
-    that has a CNAME has no other records (RFC 1034, 3.6.2).
+    The answer contains a CNAME only if no instance has an IP address of the requested type, and
+    then only for one instance. A name that has a CNAME must have no other records (RFC 1034,
+    3.6.2).
     """
     if kind == "SRV":
         return _srv_answer(config, question, ttl, instances, known)
@@ -221,7 +223,7 @@ def _weight(instance: Mapping[str, Any]) -> int:
 
 
 def address_answer(config: DnsConfig, question: str, kind: str, address: str) -> Answer:
-    """Return the answer for a name that itself contains the address."""
+    """Return the answer for a name `HEX.addr`, which encodes the address in hexadecimal."""
     records = [*address_records(question, "ANY", config.node_ttl, address, {})] if address else []
     fits = kind in {"ANY", *(record.type for record in records)}
     return Answer(records=records) if fits else Answer(additional=records)

@@ -27,13 +27,15 @@ class DnsConfig:
     Attributes:
         domain: The Consul domain.
         node_ttl: Seconds for which clients may cache answers about nodes.
-        service_ttl: The TTL of answers about services, by `NAME`, `PREFIX*` or `*`.
-        only_passing: Whether instances with a warning are also omitted.
+        service_ttl: The TTL in seconds of answers about services, keyed by `NAME`, `PREFIX*` or
+            `*`.
+        only_passing: Whether answers omit instances with a warning, in addition to critical
+            instances.
         enable_truncate: Whether the TC flag is set in a truncated answer.
         udp_answer_limit: The maximum number of records in a UDP answer to a client without
             EDNS.
         a_record_limit: The maximum number of addresses in any answer; 0 for no limit.
-        disable_compression: Whether repeated names are written in full.
+        disable_compression: Whether DNS name compression is disabled.
         enable_additional_node_meta_txt: Whether answers about nodes also contain their
             `Meta`.
         allow_stale: Whether any server may answer, even if its state is stale.
@@ -71,8 +73,8 @@ class DnsConfig:
         return 0 if longest is None else self.service_ttl[longest]
 
 
-#: The settings that have no effect. They configure a cache that Shoal lacks, or an API that Consul
-#: has removed.
+#: The settings that have no effect, because they configure features that Shoal lacks, such as
+#: Consul's agent cache.
 _WITHOUT_EFFECT: Final = frozenset({"cache_max_age", "max_stale", "use_cache", "prefer_namespace"})
 
 

@@ -5,9 +5,9 @@
            | SEL "is" ["not"] "empty" | SEL ["not"] "matches" VALUE
     SEL   := NAME ("." NAME | "[" STRING "]")*
 
-A `Fields` maps each field of a response to its type. A list of records matches if any record does.
-If a map lacks the key, the operators `==`, `in` and `is not empty` are false, and all other
-operators are true.
+A `Fields` value maps each field of a response to the field's type. A list of records matches if any
+of the records matches. If a selector names a key that a map lacks, the operators `==`, `in` and
+`is not empty` are false, and all other operators are true.
 
 Source: hashicorp/go-bexpr.
 """
@@ -62,7 +62,7 @@ _FALSE_WITHOUT_KEY: Final = ("==", "in", "is not empty")
 
 
 class FilterError(ValueError):
-    """An expression is invalid, or does not match the available fields."""
+    """A filter expression is invalid, or does not fit the available fields and their types."""
 
 
 def compile_filter(expression: str, fields: Fields) -> Test:
@@ -215,7 +215,7 @@ class _Parser:
         return FilterError(f"1:{at + 1} ({at}): no match found")
 
     def _test(self, operator: str, selector: list[str], value: str) -> Test:
-        """Return a predicate that tests the value that a selector finds in a record."""
+        """Return a predicate that compares the field at `selector` with `value` by `operator`."""
         name = ".".join(selector)
         kind, steps = _resolve(self._fields, selector)
         if operator not in _operators(kind):
@@ -296,7 +296,7 @@ def _coerce(kind: Fields, value: str, name: str) -> str | int | bool:
 
 
 def _walk(value: Any, steps: list[_Step], test: Test, operator: str) -> bool:
-    """Follow a selector, and test the value that it leads to."""
+    """Follow the selector `steps` into `value`, and apply `test` to the field found there."""
     for place, (name, is_key) in enumerate(steps):
         if isinstance(value, list):
             return any(_walk(item, steps[place:], test, operator) for item in value)

@@ -1,6 +1,7 @@
 """Reads the importable records of HashiCorp Consul snapshots.
 
-A header is followed by the records, each a type byte and a MessagePack value.
+A snapshot consists of a header and the records. Each record is a type byte followed by a
+MessagePack value.
 
 Source: Consul agent/consul/fsm/{snapshot,snapshot_oss}.go, agent/structs/structs.go.
 """
@@ -13,9 +14,9 @@ import msgpack
 
 from shoal.consul.rules.archives import BadArchive
 
-#: The record types that are imported. Sessions are omitted because they do not outlive their
-#: cluster. The other records are recreated by the servers and agents, or belong to the service
-#: mesh.
+#: The record types that are imported, by type byte. Sessions are not imported, because a session is
+#: valid only in the cluster that created it. The remaining record types are recreated by the
+#: servers and agents, or belong to the service mesh.
 _TYPES: Final = {
     0: "registrations",
     2: "keys",

@@ -1,7 +1,7 @@
 """Parses Consul's ACL rules, with Consul's error messages.
 
-Unknown resources are ignored, as in Consul, although `kvstore` itself rejects them. Rules
-are case-insensitive, except for labels.
+Unknown resources are ignored, as in Consul, although the parser of `kvstore` rejects them. Rules
+are case-insensitive, except for labels such as key prefixes and service names.
 
 Source: Consul acl/policy.go, acl/policy_authorizer.go.
 """
@@ -58,7 +58,7 @@ def read_rules(
 
     Raises:
         BadRules: `text` is neither HCL nor JSON, or a rule has an unknown level.
-        GrantsNothing: See `is_new`.
+        GrantsNothing: `is_new` is true, and a rule grants nothing.
 
     >>> [str(rule) for rule in read_rules('key "a" { policy = "read" } fish "b" { }')]
     ['key "a" { policy = "read" }']
@@ -119,7 +119,7 @@ def _no_block(text: str, item: Item) -> str:
 
 
 def _reworded(text: str, error: RulesError) -> str:
-    """Return the message of an error; for a missing brace, the HCL parser's message."""
+    """Return the message of `error`; for a missing closing brace, return Consul's message."""
     lines = text.split("\n")
     if text.count("{") > text.count("}"):
         place = f"{len(lines)}:{len(lines[-1]) + 2}"

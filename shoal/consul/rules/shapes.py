@@ -1,8 +1,8 @@
 """Decodes JSON into records as Go does: case-insensitive names, no unknown fields, strict types.
 
-A `Shape` defines the kind of each field that a record may have. Fields are read in the
-order of the shape, so that equal records have equal bytes in the log. Missing fields stay
-missing.
+A `Shape` lists the fields that a record may have, each with the function (`Kind`) that reads the
+field. The decoded record has its fields in the order of the shape, so that equal records have equal
+bytes in the log. Fields that the JSON omits get no default value.
 """
 
 from __future__ import annotations
@@ -41,7 +41,8 @@ _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d
 #: Integers with more digits are read as floats. Every 64-bit integer has fewer digits.
 _DIGITS_MAX: Final = 40
 
-#: A function that reads a value other than null; its second argument names the field in errors.
+#: A function that validates and converts a JSON value other than null. The second argument is the
+#: field's name, for error messages.
 Kind: TypeAlias = Callable[[Any, str], Any]
 
 
@@ -125,7 +126,7 @@ def any_value(value: Any, field: str) -> Any:  # noqa: ARG001 (the signature of 
 
 
 def number(value: Any, field: str) -> int:
-    """Read an integer that fits in Go's `int`."""
+    """Read an integer that fits in Go's `int64` or `uint64`."""
     if isinstance(value, bool) or not isinstance(value, int) or not -(2**63) <= value < 2**64:
         raise _wrong(value, field, "int")
     return value
@@ -164,7 +165,7 @@ def duration(value: Any, field: str) -> int:
 
 
 def moment(value: Any, field: str) -> float:
-    """Read a time; return seconds since 1970, or 0 for Go's zero time, which means "not set"."""
+    """Read an RFC 3339 time as seconds since 1970; Go's zero time ("not set") becomes 0."""
     text = TEXT(value, field)
     if _TIME.fullmatch(text):
         with suppress(ValueError):
@@ -173,7 +174,7 @@ def moment(value: Any, field: str) -> float:
 
 
 def delay(value: Any, field: str) -> int:
-    """Read a duration as `duration` does, but numbers below 1,000 are seconds."""
+    """Read a duration as `duration` does, but treat a JSON number below 1,000 as seconds."""
     if value == "":
         raise Malformed('time: invalid duration ""')
     read = duration(value, field)
@@ -181,7 +182,7 @@ def delay(value: Any, field: str) -> int:
 
 
 def list_of(kind: Kind) -> Kind:
-    """Return a decoder for lists whose items the given decoder reads."""
+    """Return a `Kind` that reads a list, and reads each item with `kind`."""
 
     def read(value: Any, field: str) -> list[Any]:
         if not isinstance(value, list):
@@ -197,7 +198,7 @@ def texts(value: Any, field: str) -> list[str]:
 
 
 def map_of(kind: Kind) -> Kind:
-    """Return a decoder for objects with arbitrary keys, given the decoder of the values."""
+    """Return a `Kind` that reads an object with arbitrary keys, and each value with `kind`."""
 
     def read(value: Any, field: str) -> dict[str, Any]:
         if not isinstance(value, dict):
@@ -216,7 +217,7 @@ class Shape:
 
     Args:
         name: The type's name in Consul's source, for errors.
-        fields: The kind of each field, by name.
+        fields: Maps each field's name to the function that reads the field.
         aliases: Maps alternative field names, in lower case, to the canonical names.
         is_open: Whether unknown fields are ignored instead of rejected.
 

@@ -37,7 +37,9 @@ def check_template(query: Mapping[str, Any]) -> None:
 
 
 def render(query: Mapping[str, Any], name: str) -> dict[str, Any]:
-    """Render a query template for a name that begins with the query's name.
+    """Return the template `query` with its variables filled in for the requested `name`.
+
+    `name` must begin with the query's name.
 
     Raises:
         BadTemplate: The template has an unknown variable.

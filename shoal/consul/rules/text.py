@@ -10,7 +10,7 @@ _PASSWORD: Final = re.compile(r"(^\w+://[^/?#@:]*:)[^/?#]*@")
 
 
 def without_password(text: str) -> str:
-    """Return a URL without its password; return any other string unchanged.
+    """Return a URL with its password replaced by `***`; return any other string unchanged.
 
     >>> without_password("http://user:secret@web/"), without_password("a:b@web")
     ('http://user:***@web/', 'a:b@web')

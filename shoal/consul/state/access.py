@@ -31,7 +31,7 @@ class Access(Protocol):
         """Return whether a permission is granted on all keys with a prefix."""
 
     def may_name(self, key: str) -> bool:
-        """Return whether a request is allowed to refer to a key or prefix."""
+        """Return whether a request may refer to a key or prefix; `Asked` denies hidden keys."""
 
 
 class Everything:
@@ -56,11 +56,11 @@ EVERYTHING: Final = Everything()
 
 
 class Asked:
-    """The permissions of one request, with a record of whether any has been checked.
+    """Wraps the permissions of one request, and records whether any permission has been checked.
 
-    Consul's own records are stored under hidden keys in the same tree as the users' keys. No token,
-    not even a management token, can access a hidden key through the key-value API, whatever name,
-    prefix or operation the request uses.
+    The wrapper also protects Consul's own records, which are stored under hidden keys in the same
+    tree as the users' keys. No token, not even a management token, can access a hidden key through
+    the key-value API.
 
     Args:
         access: The permissions of the request's token.
@@ -84,7 +84,7 @@ class Asked:
         return self._access.allows(resource, label, level)
 
     def allows_all(self, prefix: str, level: Level) -> bool:
-        """Return whether a permission is granted on all keys with a prefix; False if hidden."""
+        """Return whether a permission covers all keys with a prefix; False for a hidden prefix."""
         self.any_asked = True
         return self.may_name(prefix) and self._access.allows_all(prefix, level)
 

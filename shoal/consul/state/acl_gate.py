@@ -1,9 +1,9 @@
-"""Delays requests until the replicated ACL settings are as strict as this server's own.
+"""Delays requests until the replicated ACL settings are as strict as the local configuration.
 
-Permissions are checked against settings in the replicated state, which the leader writes after its
-election. Until then the state has no settings, or has the settings of the previous run. The gate is
-local to one server. It controls which reads and proposals that server accepts, and never affects
-how a log entry is applied.
+Permissions are checked against ACL settings in the replicated state, which the leader writes after
+its election. Until then, the state has no settings, or has the settings from before the restart.
+The gate is local to one server. The gate controls which reads and proposals that server accepts,
+and never affects how a log entry is applied.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ class AclGate:
     """The ACL settings in one server's configuration.
 
     Attributes:
-        enabled: `acl.enabled`.
+        enabled: The setting `acl.enabled`.
         denies: Whether `acl.default_policy` is "deny".
-        key_list_policy: `acl.enable_key_list_policy`.
-        has_caught_up: Whether the server has applied everything that was committed before it
-            started. Until then, a write could be checked against weaker settings that are still in
-            the log.
+        key_list_policy: The setting `acl.enable_key_list_policy`.
+        has_caught_up: Whether the server has applied every entry that was committed before the
+            server started. Until then, a write could be checked against weaker settings that are
+            still in the log.
     """
 
     enabled: bool = False
@@ -39,7 +39,10 @@ class AclGate:
     has_caught_up: bool = False
 
     def is_open(self, stored: Record, *, writes: bool) -> bool:
-        """Return whether a request may be checked against the stored settings."""
+        """Return whether the `stored` ACL settings are strict enough to serve a request.
+
+        If `writes` is true, the server must also have caught up with the log.
+        """
         if not self.enabled:
             return True
         return bool(

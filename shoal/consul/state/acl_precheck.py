@@ -1,8 +1,9 @@
-"""A pre-check of a write against the newest ACL rules, during a rolling upgrade.
+"""Pre-checks the permissions of a write for each record, during a rolling upgrade.
 
-All servers must apply a log entry identically, so the old rules apply in the log until the
-last server is upgraded. An upgraded server can still reject a write that the new rules
-forbid, before sending it to the leader.
+All servers must apply a log entry identically, so no server checks permissions per record in the
+log until the last server is upgraded. In the meantime, an upgraded server runs each write as a dry
+run with those checks. The server rejects a forbidden write instead of sending the write to the
+leader.
 """
 
 from __future__ import annotations
@@ -19,12 +20,18 @@ from shoal.consul.state.replica import ConsulReplica
 
 
 def is_needed(replica: ConsulReplica, token: str) -> bool:
-    """Return whether the log still uses the old rules and the request is not the servers' own."""
+    """Return whether a write with the secret `token` needs the pre-check.
+
+    The pre-check is needed while applied entries are not checked per record, except for writes with
+    the servers' internal token.
+    """
     return not replica.covers_records and replica.secret not in {"", token}
 
 
 def refusal(replica: ConsulReplica, call: Call) -> Any:
-    """Return the response to a rejected transaction, or None if the write may proceed.
+    """Run a write as a dry run, and return None if the write may proceed.
+
+    If the write is a transaction that fails, return the transaction's response instead.
 
     Raises:
         ConsulError: The token lacks a permission.

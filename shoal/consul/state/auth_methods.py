@@ -1,7 +1,7 @@
 """Auth methods, binding rules, and the tokens of logins: `/v1/acl/auth-method`, `binding-rule`.
 
-Servers that predate auth methods reject these calls. Upgraded servers therefore reject them too
-while any older server is in the cluster; otherwise the replicas would diverge.
+Servers that predate auth methods reject these calls. Upgraded servers therefore also reject the
+writes while any older server is in the cluster, because the replicas would otherwise diverge.
 
 Source: Consul's HTTP API documentation; the responses of version 1.7.3.
 """
@@ -101,7 +101,7 @@ def method(state: Reader, name: str) -> Found:
 
 
 def methods(state: Reader) -> Found:
-    """Return all auth methods, without their settings."""
+    """Return all auth methods, without their `Config` fields."""
     need(state.access, "acl", "", READ)
     shown = [_described(record) for record in state.records(_METHODS)]
     for each in shown:
@@ -184,7 +184,7 @@ def log_in(state: Draft, name: str, token: Record) -> Record:
 
     Args:
         state: The state.
-        name: The auth method.
+        name: The name of the auth method.
         token: The token's fields. Roles are given by name, and unknown roles are ignored.
     """
     _need_write(state)

@@ -34,7 +34,7 @@ def _need(state: Reader, level: Level) -> None:
 
 
 def configure(state: Draft, wanted: Record, cas: int | None) -> bool:
-    """Replace the settings; return False if `cas` does not match the current index."""
+    """Replace the settings; return False if `cas` is given and differs from their `ModifyIndex`."""
     _need(state, WRITE)
     known = state.record(*_NAME)
     if cas is not None and cas != (0 if known is None else known["ModifyIndex"]):

@@ -1,7 +1,7 @@
-"""The functions that requests call by name, in the log and between agents.
+"""The registry of state functions, which log entries and requests between agents call by name.
 
-A function is named `MODULE.FUNCTION`, and takes the state followed by its arguments. The
-names and the order of arguments must never change, because existing logs contain them.
+A function is named `MODULE.FUNCTION`, and takes the state as its first argument. The function names
+and the order of their arguments must never change, because existing logs contain both.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ MODULES: Final[tuple[ModuleType, ...]] = (
 
 @frozen
 class Call:
-    """A request to the state.
+    """A call of a state function by name.
 
     Attributes:
         name: The name of the function.
@@ -77,7 +77,7 @@ class Call:
 
 
 def name_of(function: Callable[..., Any]) -> str:
-    """Return the name of a function.
+    """Return the name `MODULE.FUNCTION` under which a state function is called.
 
     >>> name_of(keys.get)
     'keys.get'
@@ -106,9 +106,10 @@ WRITES: Final = {name: call for name, call in _ALL.items() if name not in READS}
 #: secret.
 OPEN: Final = frozenset({"tokens.own", "rights.resolve", "servers.consensus"})
 #: The functions that may return data or change the state without checking a permission. The ACL
-#: bootstrap runs before any token exists that could authorise it. A prepared query runs with its
-#: own token's permissions. A request that reads a legacy token, or logs out, contains the token's
-#: secret. A call to any other function is rejected if the function does not check a permission.
+#: bootstrap runs before any token exists that could authorise the bootstrap. A prepared query runs
+#: with the permissions of the token stored in the query. A request that reads a legacy token, or
+#: logs out, already contains the token's secret. A call of any other function is rejected if the
+#: function returns data or changes the state without checking a permission.
 UNASKED: Final = OPEN | {
     "tokens.bootstrap",
     "auth_methods.log_out",

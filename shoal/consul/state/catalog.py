@@ -40,7 +40,7 @@ from shoal.consul.state.registering import (
 )
 from shoal.consul.state.tree import Record
 
-#: The service of the servers, which the leader registers.
+#: The name of the service under which the leader registers the servers.
 CONSUL: Final = "consul"
 
 _NODE_FIELDS: Final = ("ID", "Node", "Address", "Datacenter", "TaggedAddresses", "Meta")
@@ -148,7 +148,7 @@ def _check_rights(
 def _check_right_to_check(
     state: Draft, node: str, service: Record | None, check: Record, *, may_node: bool
 ) -> None:
-    """Reject a check unless the request may register it and may replace the existing check."""
+    """Reject a check unless the request may register it and replace any check with its ID."""
     if check["Node"] != node:
         reason = f"Node '{check['Node']}' for check '{check['CheckID']}'"
         raise ConsulError(500, f"{reason} doesn't match register request node '{node}'")
@@ -242,9 +242,9 @@ def node(state: Reader, name: str) -> Found:
 
 
 def holdings(state: Reader, name: str) -> Found:
-    """Return the records of an agent as they are stored: its node, services and checks.
+    """Return the node `name` with its services and checks, in their stored form.
 
-    The records that the leader writes are left out.
+    The `consul` service and the `serfHealth` check are omitted, because the leader writes them.
     """
     record = find_node(state, name)
     if record is None or not state.access.allows("node", record["Node"], READ):

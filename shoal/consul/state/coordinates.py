@@ -21,7 +21,7 @@ DIMENSIONS: Final = 8
 
 
 def update(state: Draft, node: str, segment: str, coordinate: Record) -> None:
-    """Store the coordinate of a node; ignored if the node is not registered."""
+    """Store the coordinate of a node; do nothing if the node is not registered."""
     need(state.access, "node", node, WRITE)
     vector = coordinate.get("Vec") or []
     rest = [coordinate.get(name, 0.0) for name in ("Error", "Adjustment", "Height")]
@@ -62,13 +62,14 @@ def node(state: Reader, name: str) -> Found:
 def by_distance(
     state: Reader, near: str, values: Sequence[T], node_of: Callable[[T], str]
 ) -> list[T]:
-    """Return values sorted by the distance of their nodes from a node; unknown distances come last.
+    """Return `values` sorted by distance from the node `near`, with unknown distances last.
 
     Args:
         state: The state.
-        near: The reference node; "", or a node without a coordinate, keeps the order.
+        near: The name of the reference node. If the name is "" or the node has no coordinate, the
+            order is unchanged.
         values: The values to sort.
-        node_of: Returns the node of a value.
+        node_of: Returns the name of the node to which a value belongs.
     """
     here = coordinate_of(state, near) if near else None
     if here is None:

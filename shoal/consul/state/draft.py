@@ -22,11 +22,11 @@ class Draft(Reader):
     """The state for one write, with its pending changes.
 
     Args:
-        store: The tree.
+        store: The key-value store that holds the state.
         access: The permissions of the request.
         at: The time of the request, in seconds since 1970.
         next_index: Returns the index that the next change will have.
-        apply: Executes a command.
+        apply: Applies a `kvstore` command to the store.
         keys_index: See `Reader`.
         lookups: See `Reader`.
     """
@@ -65,7 +65,7 @@ class Draft(Reader):
     def put(
         self, record: Record, table: str, *names: str, owner: str = "", is_change: bool = False
     ) -> bool:
-        """Write a record; return whether it differs from the existing one.
+        """Write a record; return whether the record is new or differs from the stored version.
 
         Args:
             record: The record.
@@ -107,22 +107,27 @@ class Draft(Reader):
         self._write_row(key, None)
 
     def begins(self, *names: str) -> bool:
-        """Return whether this is the first call with these names since the last commit.
+        """Return whether `begins` is called with `names` for the first time since the last commit.
 
-        Use this for work that is needed only once for many records.
+        Use this method to avoid repeating work that a write needs only once, however many records
+        change.
         """
         is_first = names not in self._begun
         self._begun.add(names)
         return is_first
 
     def end_sessions(self, binding: str) -> None:
-        """Invalidate the sessions that are bound to a node or check, after all writes."""
+        """Schedule the invalidation of the sessions bound to the node or check `binding`.
+
+        `commit` invalidates the sessions after applying all writes.
+        """
         self._ended[binding] = None
 
     def commit(self, operations: Sequence[Operation] = ()) -> Sequence[Any] | TxnFailed:
-        """Apply all changes together with key operations; return the operations' results.
+        """Apply the pending changes and the key `operations` atomically.
 
-        If any operation is rejected, nothing is changed.
+        Return the results of `operations`. If any operation is rejected, change nothing and return
+        the `TxnFailed`.
 
         Raises:
             ConsulError: All changes were applied, but the results are too large to return.
@@ -148,7 +153,7 @@ class Draft(Reader):
         return results
 
     def give_up(self) -> None:
-        """Discard all changes."""
+        """Discard all pending changes."""
         for changes in (self._written, self._owners, self._changed, self._touched, self._ended):
             changes.clear()
         self._below.clear()
@@ -178,7 +183,7 @@ class Draft(Reader):
         return self.store.count(prefix) > sum(self.store.get(key) is not None for key in written)
 
     def _written_below(self, prefix: str) -> dict[str, bytes | None]:
-        """Return the changes below a directory."""
+        """Return the pending changes to the keys in the directory `prefix`."""
         keys = self._below.get(prefix, ())
         return {key: self._written[key] for key in keys if key in self._written}
 
@@ -205,7 +210,7 @@ class Draft(Reader):
         return {*super()._keys_matching(text, table, *names), *written}
 
     def _stamped(self, key: str, data: bytes) -> Row:
-        """Return a written row with the indexes that it will have."""
+        """Return a pending row with the indexes that the row will have after the commit."""
         old = super()._row(key)
         if old is None:
             return key, data, self.index, self.index

@@ -1,4 +1,7 @@
-"""Nodes, services and checks in transactions: `get`, `set`, `cas`, `delete` and `delete-cas`."""
+"""Transaction operations on nodes, services and checks.
+
+The verbs are `get`, `set`, `cas`, `delete` and `delete-cas`.
+"""
 
 from __future__ import annotations
 
@@ -107,12 +110,13 @@ _KINDS: Final = {
 }
 
 
-#: The ID fields of services and checks, each with the fallback field for an empty ID.
+#: For services and checks: the name of the ID field, and the name of the field that is used if the
+#: ID is empty.
 _IDS: Final = {"Service": ("ID", "Service"), "Check": ("CheckID", "Name")}
 
 
 def _identified(kind: str, what: Record) -> Record:
-    """Return an operation whose record has an ID; the ID defaults to the record's name."""
+    """Return the operation `what` with an empty service or check ID replaced by the name."""
     if kind not in _IDS:
         return what
     (id_, name), record = _IDS[kind], what[kind]
@@ -155,7 +159,7 @@ def run(state: Reader, kind: str, what: Record) -> list[Record]:
 
 
 def fault(state: Reader, kind: str, what: Record) -> str:
-    """Return the reason for rejecting an operation before the transaction runs, or ""."""
+    """Return the reason to reject an operation before the transaction runs; "" if there is none."""
     if what.get("Verb") == "get":
         return ""
     record = what[kind]

@@ -48,7 +48,7 @@ def checks(state: Reader, name: str, meta: dict[str, str], near: str) -> Found:
 
 
 def status(state: Reader, wanted: str, meta: dict[str, str], near: str) -> Found:
-    """Return all checks with a status, or all for "any"."""
+    """Return all checks with the status `wanted`; "any" selects every check."""
     shown = [
         tagged(check)
         for check in readable(state, state.records("checks"))

@@ -90,12 +90,13 @@ def has_tags(instance: Record, tags: list[str]) -> bool:
 
 
 def service_index(state: Reader, name: str, *tables: str) -> tuple[int, Watch]:
-    """Return the index of a service, and the watch for its changes.
+    """Return a service's last-change index, and the key that a blocking query must watch.
 
     Args:
         state: The state.
         name: The name of the service.
-        tables: The tables whose index is used if the service is unknown.
+        tables: The tables whose index is returned if the service has no instances and no service
+            has ever been removed.
     """
     name = name.lower()
     watch = (KEY_WATCH, path("changed", SERVICE, name))
@@ -108,7 +109,7 @@ def service_index(state: Reader, name: str, *tables: str) -> tuple[int, Watch]:
 
 
 def describe_service(service: Record) -> Record:
-    """Return a service in the response format for nodes and health."""
+    """Return a service in the response format of the node and health endpoints."""
     shown: dict[str, Any] = {"Kind": service["Kind"]} if service.get("Kind") else {}
     shown |= {
         "ID": service["ID"],

@@ -25,7 +25,7 @@ _FALSE: Final = (CasMismatch, Held, Delayed, NotHeld)
 
 
 def describe(row: Row) -> Record:
-    """Return a key in the response format; its value is still bytes."""
+    """Return a key's entry in the response format, with the value as bytes rather than base64."""
     key, value, flags, created, changed, _, lock, _, _ = row
     count, session = (0, "") if lock is None else lock[:2]
     shown = {"LockIndex": count, "Key": key, "Flags": flags, "Value": value or None}
@@ -55,7 +55,10 @@ def tree(state: Reader, prefix: str) -> Found:
 
 
 def names(state: Reader, prefix: str, separator: str) -> Found:
-    """Return the keys with a prefix, each truncated after the first separator past the prefix."""
+    """Return the key names that begin with `prefix`, without duplicates.
+
+    Each name is truncated after the first `separator` that follows the prefix.
+    """
     _need_list(state, prefix)
     found: list[str] = [row[KEY] for row in _readable(state, prefix)]
     if separator:
@@ -82,7 +85,10 @@ def _readable(state: Reader, prefix: str) -> Iterator[Row]:
 
 
 def _index_below(state: Reader, prefix: str) -> int:
-    """Return the index of the last change under a prefix; if there is none, of any key."""
+    """Return the index of the last change under a prefix.
+
+    If no existing or deleted key has the prefix, return the index of the last change to any key.
+    """
     tree, end = state.store.state.tree, prefix_end(prefix)
     if prefix and (tree.keys.has(prefix, end) or tree.deleted_keys.has(prefix, end)):
         return state.store.index_below(prefix)

@@ -1,8 +1,8 @@
 """In-memory secondary indexes, which find records by name or by service.
 
-The indexes are not part of the replicated state. Each server builds the index of a directory on the
-first lookup there, and then updates it as the directory changes. Existing data therefore needs no
-migration, and servers of different versions have the same replicated state.
+The indexes are not part of the replicated state. Each server builds the index of a directory at the
+first lookup in that directory, and then updates the index as the directory changes. Existing data
+therefore needs no migration, and servers of different versions have the same replicated state.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Lookups:
         self._indexes: dict[str, _Index] = {}
 
     def keys(self, text: str, table: str, *names: str) -> Iterable[str]:
-        """Return the keys of the records indexed under a string, in a table or part of a table."""
+        """Return the store keys of the records in a directory whose index key is `text`."""
         directory = path(table, *names, "")
         index = self._indexes.get(directory)
         if index is None:

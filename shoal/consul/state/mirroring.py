@@ -1,4 +1,4 @@
-"""Replication of the primary datacenter's tokens, policies and roles to a secondary datacenter.
+"""Replicates the primary datacenter's tokens, policies and roles to a secondary datacenter.
 
 Local tokens are not replicated.
 
@@ -18,7 +18,7 @@ from shoal.consul.state.rights import ACL
 from shoal.consul.state.tokens import delete_token, put_token
 from shoal.consul.state.tree import Record
 
-#: The tables that are replicated, with dependencies first.
+#: The tables that are replicated. Each table is listed after the tables that its records refer to.
 TABLES: Final = ("policies", "roles", "tokens")
 
 _INDEXES: Final = ("CreateIndex", "ModifyIndex")
@@ -37,7 +37,7 @@ def records(state: Reader) -> Found:
 
 
 def copied(state: Reader) -> Found:
-    """Return the table and the ID of each replicated record."""
+    """Return the table and the ID of each record that was copied from the primary datacenter."""
     need(state.access, "acl", "", WRITE)
     return Found([*state.names(COPIED)], 0)
 

@@ -10,7 +10,10 @@ from shoal.consul.state.reader import Found, Reader
 
 
 def owner(state: Reader, address: str) -> Found:
-    """Return ("node" or "service", name) for an address; a node takes precedence."""
+    """Return the owner of an address as `["node", name]` or `["service", name]`, or None.
+
+    A node takes precedence over a service.
+    """
     may = state.access.allows
     for node in state.records("nodes"):
         if node["Address"] == address and may("node", node["Node"], READ):

@@ -1,4 +1,4 @@
-"""Legacy tokens (before Consul 1.4), with a secret but no accessor: `/v1/acl/create` and others.
+"""Legacy tokens (before Consul 1.4), which clients identify by secret, as in `/v1/acl/create`.
 
 Source: Consul agent/consul/acl_endpoint_legacy.go.
 """
@@ -62,14 +62,17 @@ def token(state: Reader, secret: str) -> Found:
 
 
 def tokens(state: Reader) -> Found:
-    """Return all tokens in the legacy format; this reveals secrets and needs write permission."""
+    """Return all tokens that have a legacy form; ACL write permission is required.
+
+    The legacy format contains each token's secret.
+    """
     need(state.access, "acl", "", WRITE)
     shown = [_describe(record) for record in state.records("tokens") if _is_old(record)]
     return state.found(shown, "tokens")
 
 
 def _is_old(record: Record) -> bool:
-    """Return whether a token has a legacy form: it has its own rules, or all permissions."""
+    """Return whether a token is a legacy token or has the global management policy."""
     return bool(record["Type"]) or GLOBAL_MANAGEMENT in record["Policies"]
 
 

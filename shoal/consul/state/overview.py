@@ -50,7 +50,7 @@ def _whole(state: Reader, record: Record) -> Record:
 
 
 def services(state: Reader, datacenter: str) -> Found:
-    """Return all services with the numbers of their checks by status."""
+    """Return a summary of each service, with the number of passing, warning and critical checks."""
     shown: dict[str, Record] = {}
     for node in state.records("nodes"):
         if not state.access.allows("node", node["Node"], READ):

@@ -184,7 +184,7 @@ def describe_role(state: Reader, record: Record | None) -> Record:
 
 
 def link_policies(state: Reader, links: Iterable[Record]) -> list[str]:
-    """Return the ids of linked policies.
+    """Resolve links by ID or name to the IDs of the linked policies.
 
     Raises:
         ConsulError: A linked policy is unknown.
@@ -243,7 +243,10 @@ def distinct_identities(owner: Record) -> Record:
 
 
 def described_links(state: Reader, owner: Record) -> Record:
-    """Return a token's or role's links to existing records, with the records' current names."""
+    """Return a token's or role's policy links, role links and identities in the response format.
+
+    Links have the records' current names, and links to deleted records are omitted.
+    """
     shown: dict[str, Any] = {}
     for field, table in (("Policies", "policies"), ("Roles", "roles")):
         records = (state.record(table, id_) for id_ in owner.get(field, ()))
@@ -257,7 +260,7 @@ def described_links(state: Reader, owner: Record) -> Record:
 
 
 def stamps(record: Record) -> Record:
-    """Return the hash of a record and its indexes."""
+    """Return the `Hash`, `CreateIndex` and `ModifyIndex` fields of a record."""
     content = {name: value for name, value in record.items() if not name.endswith("Index")}
     return {
         "Hash": blake2b(msgpack.packb(content), digest_size=16).hexdigest(),

@@ -21,7 +21,9 @@ def primary_of(state: Draft) -> str:
 
 
 def check_home(state: Draft, table: str, id_: str = "") -> None:
-    """In a secondary datacenter, reject changing a replicated record or creating a global one.
+    """Reject a change that only the primary datacenter may make.
+
+    A secondary datacenter may neither change a replicated record nor create a global record.
 
     Args:
         state: The state.

@@ -52,7 +52,7 @@ def delete(state: Draft, id_: str) -> None:
 
 
 def _known(state: Draft, id_: str) -> Record:
-    """Return a query that is about to be changed, after checking the permission."""
+    """Return the stored query `id_`, after checking that the request may change that query."""
     if (fault := check_uuid(id_)) is not None:
         _refuse(f"Prepared Query lookup failed: failed prepared query lookup: {fault}")
     known = state.record("queries", id_)
@@ -109,7 +109,7 @@ def _clash(one: Record, other: Record) -> bool:
 
 
 def _fault(query: Record) -> str | None:
-    """Return the error in a query, or None."""
+    """Return the error message for an invalid query; None for a valid query."""
     service, nearest = query["Service"], query["Service"]["Failover"]["NearestN"]
     if not query["Name"] and not query["Template"]["Type"] and not query["Session"]:
         return "Must be bound to a session"
@@ -139,7 +139,7 @@ def _ttl_fault(text: str) -> str | None:
 
 
 def query(state: Reader, id_: str) -> Found:
-    """Return a list that contains one query, or None."""
+    """Return a list that contains the query `id_`; None if the query is unknown."""
     if (fault := check_uuid(id_)) is not None:
         _refuse(f"failed prepared query lookup: {fault}")
     record = state.record("queries", id_)
@@ -169,12 +169,12 @@ def explain(state: Reader, name: str) -> Found:
 
 
 def execute(state: Reader, name: str, here: str, near: str, seed: int) -> Found:
-    """Return the query for a name and the instances that it finds, or None.
+    """Return the prepared query for `name` and the matching instances; None for an unknown name.
 
     Args:
         state: The state.
-        name: An id, a name, or a name that matches a template.
-        here: The node of the agent that received the request.
+        name: A query's ID, a query's name, or a name that matches a query template.
+        here: The node name of the agent that received the request, which replaces `_agent`.
         near: The reference node for sorting by distance; overrides the query's setting.
         seed: The seed for shuffling the instances.
     """
@@ -215,7 +215,7 @@ def run(state: Reader, record: Record, here: str, near: str, seed: int) -> list[
 
 
 def _by_rights_of(state: Reader, token: str) -> Reader:
-    """Return the state with the permissions of a token.
+    """Return a `Reader` of the same state with the permissions of the secret `token`.
 
     Raises:
         ConsulError: The token is unknown or has expired.
@@ -257,7 +257,10 @@ def _may(access: Access, record: Record, level: int) -> bool:
 
 
 def _has_name(record: Record) -> bool:
-    """Return whether a query has a name for ACL rules; an unnamed query's ID acts as a secret."""
+    """Return whether a query has a name or is a template, so that ACL rules apply to it.
+
+    The ID of any other query acts as a secret.
+    """
     return bool(record["Name"] or record["Template"]["Type"])
 
 
@@ -267,7 +270,7 @@ def _check_right(access: Access, record: Record) -> None:
 
 
 def _shown(access: Access, record: Record) -> Record:
-    """Return a query, without its token if the request may not manage tokens."""
+    """Return a query, with its token redacted unless the request has ACL write permission."""
     if record["Token"] and not access.allows("acl", "", WRITE):
         return record | {"Token": _HIDDEN}
     return record

@@ -15,7 +15,7 @@ from shoal.consul.state.tree import ROOT, Record, decode, path, unescape
 
 _T = TypeVar("_T")
 
-#: The keys that a blocking query waits for: one key, or all with a prefix.
+#: The keys that a blocking query waits for: `(KEY_WATCH, key)` or `(PREFIX_WATCH, prefix)`.
 Watch: TypeAlias = tuple[str, str]
 
 #: A key with its value, its creation index and its modification index.
@@ -24,7 +24,8 @@ Row: TypeAlias = tuple[str, bytes, int, int]
 KEY_WATCH: Final = "key"
 PREFIX_WATCH: Final = "prefix"
 
-#: The directory whose index changes with each change of Consul's own tables.
+#: The directory of the keys that record the last change of each table. A blocking query on Consul's
+#: tables watches this directory.
 CHANGED: Final = f"{ROOT}changed/"
 
 
@@ -36,7 +37,8 @@ class Found:
         value: The value.
         index: The index of the value, for `X-Consul-Index`.
         watch: The keys on which the result depends.
-        seen: The store's index at the time of the read, from which a blocking query waits.
+        seen: The store's applied index at the time of the read. A blocking query waits for changes
+            after this index.
     """
 
     value: Any
@@ -48,8 +50,8 @@ class Found:
 class Shown:
     """A list of rows that are converted to the response format lazily, during iteration.
 
-    Lazy conversion makes a long list block the event loop for a tenth as long. Rows are immutable,
-    so the list reflects the state at the time it was created.
+    Lazy conversion reduces the time for which a long list blocks the event loop to about a tenth.
+    Rows are immutable, so the list reflects the state at the time the list was created.
 
     Args:
         rows: The rows.
@@ -71,7 +73,7 @@ class Reader:
     """The state for one request.
 
     Args:
-        store: The tree.
+        store: The key-value store that holds the state.
         access: The permissions of the request.
         at: The time of the request, in seconds since 1970.
         keys_index: The index of the last change of any of the users' keys.
@@ -91,7 +93,8 @@ class Reader:
         self.access = access
         self.at = at
         self.keys_index = keys_index
-        #: Returns this server's Raft status. Only reads may use it.
+        #: Returns this server's Raft status. Only reads may call this function, because the status
+        #: differs between servers.
         self.consensus: Callable[[], Record] = dict
 
     @property
@@ -105,11 +108,11 @@ class Reader:
         return None if row is None else _record(row)
 
     def records(self, table: str, *names: str) -> Iterator[Record]:
-        """Yield the records of a table, or of a part of it, in the order of their names."""
+        """Yield the records of a table whose names begin with the components `names`, in order."""
         return map(_record, self._rows(path(table, *names, "")))
 
     def matching(self, text: str, table: str, *names: str) -> Iterator[Record]:
-        """Yield the records that `lookups` finds for a string, sorted by name."""
+        """Yield the records whose `lookups` index key is `text`, ignoring case, sorted by name."""
         wanted = text.lower()
         for key in sorted(self._keys_matching(wanted, table, *names)):
             row = self._row(key)
@@ -137,12 +140,12 @@ class Reader:
         return max(self.touched(table) for table in tables)
 
     def touched(self, *names: str) -> int:
-        """Return the index of the last `touch` of a table or a service, 0 if there was none."""
+        """Return the index of the last `Draft.touch` of a table or service; 0 if there was none."""
         row = self._row(path("changed", *names))
         return 0 if row is None else row[3]
 
     def found(self, value: Any, *tables: str) -> Found:
-        """Return a value that was read from tables, with their index."""
+        """Return `value` as a `Found`, with the index of the last change to any of `tables`."""
         return Found(value, self.changed(*tables))
 
     def _row(self, key: str) -> Row | None:

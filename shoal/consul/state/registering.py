@@ -1,12 +1,14 @@
 """Catalog writes, with their cascading effects.
 
-A change sets the index of its table, and of every service whose health it may affect. When
-a service loses its last instance, only the index of that change remains, in `VANISHED`.
+A write updates the index of its table, and the index of every service whose health the write may
+affect. When a service loses its last instance, the service's index is deleted, and the shared index
+`VANISHED` is updated instead.
 
-The public functions check the permission for both the old and the new version of a record.
-Dependent records (a node's services, and the checks of both) need no additional permission.
-Deviation: Consul checks only the permission for a node's new name, and so lets a token replace any
-node whose ID it knows.
+The public functions check the permission for both the old and the new version of a record. Deleting
+dependent records, such as a node's services and checks, needs no additional permission.
+
+Deviation from Consul: Consul checks only the permission for a node's new name, so a client can
+replace any node whose ID the client knows.
 
 Source: Consul agent/consul/state/catalog.go.
 """
@@ -190,13 +192,13 @@ def _delete_check(state: Draft, check: Record) -> None:
 
 
 def _need(state: Draft, kind: str, *names: str) -> None:
-    """Reject a request that may not write all records with the given names."""
+    """Reject a request that lacks write permission on the resource `kind` for any of `names`."""
     for name in names if state.checks_records else ():
         need(state.access, kind, name, WRITE)
 
 
 def _need_either(state: Draft, node: str, service: str) -> None:
-    """Reject a request that may write neither a node nor its service; "" means no service."""
+    """Reject a request that may write neither `node` nor `service`; "" means no service."""
     record = find_node(state, node)
     name = node if record is None else record["Node"]
     if (
@@ -208,7 +210,7 @@ def _need_either(state: Draft, node: str, service: str) -> None:
 
 
 def shape_service(service: Record) -> Record:
-    """Return a service with all its fields, in their order."""
+    """Return a service with all fields in their stored order, and defaults for missing fields."""
     # An empty `Kind` is omitted, so that old records keep the same encoding.
     kind = {"Kind": service["Kind"]} if service.get("Kind") else {}
     return kind | {
@@ -234,7 +236,7 @@ def _weights(given: Record | None) -> Record:
 
 
 def _check_name(state: Draft, node: Record, whose: str, *, may_adopt: bool) -> None:
-    """Reject a name that belongs to a live node with another ID."""
+    """Reject a node whose name belongs to a live node with a different ID."""
     known = find_node(state, node["Node"])
     if known is None or known["ID"].lower() == node["ID"].lower():
         return
@@ -252,12 +254,12 @@ def _check_name(state: Draft, node: Record, whose: str, *, may_adopt: bool) -> N
 
 
 def _by_name(check: Record) -> tuple[str, ...]:
-    """Return the index entry of a check that names a service, but has no service id."""
+    """Return the path in the index `named` for a check with a service name but no service ID."""
     return "named", check["ServiceName"].lower(), check["Node"].lower(), check["CheckID"]
 
 
 def _index_by_name(state: Draft, check: Record) -> None:
-    """Update the index entry of a check by its service's name."""
+    """Update a check's entry in the index `named`, which finds checks by service name."""
     old = state.record("checks", check["Node"].lower(), check["CheckID"])
     if old is not None and _by_name(old) != _by_name(check):
         state.delete(*_by_name(old))
@@ -268,7 +270,10 @@ def _index_by_name(state: Draft, check: Record) -> None:
 
 
 def _touch_services(state: Draft, node: str) -> None:
-    """Update the index of each service of a node; a later service write updates its own index."""
+    """Update the index of each service of a node, at most once per commit.
+
+    A service that is written later in the same commit updates its own index.
+    """
     if state.begins("touching services", node.lower()):
         for service in services_of(state, node):
             state.touch(SERVICE, service["Service"].lower())
@@ -285,7 +290,7 @@ def _touch_checked(state: Draft, check: Record) -> None:
 def _forget_instance(state: Draft, node: str, service: Record, *, may_vanish: bool = True) -> None:
     """Remove an instance from its service; removing the last instance removes the service.
 
-    `may_vanish` is False if the caller knows of another instance.
+    The caller passes `may_vanish=False` if the service is known to have another instance.
     """
     name = service["Service"].lower()
     state.delete("instances", name, node.lower(), service["ID"])

@@ -1,9 +1,9 @@
 """One replica of the state, which applies log entries and serves reads.
 
-An entry is either a `kvstore` command, such as the leader's internal commands, or a call: the name
-of a function in this package and its arguments. The function runs on every server when the entry is
-applied, so no other change can interleave. The function must be deterministic: it may use only the
-state and its arguments, and no clock or randomness.
+An entry is either a `kvstore` command, such as the leader's internal commands, or a call. A call
+contains the name of a function in this package and the function's arguments. The function runs on
+every server when the entry is applied, so no other change can interleave. The function must be
+deterministic: it may use only the state and its arguments, and no clock or randomness.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ from shoal.node.state.replica import ANSWER_BYTES_MAX, Replica
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Refused, Retry
 
-#: The first byte of a call. No `kvstore` command begins with this byte, because msgpack never uses
-#: it.
+#: The first byte of an encoded call. No `kvstore` command begins with this byte, because msgpack
+#: never uses the byte.
 CALL: Final = b"\xc1"
 
 #: The prefix of a lease read and of its response. Only a leader with a valid lease serves such a
@@ -66,9 +66,9 @@ SETTINGS: Final = path("settings", ACL)
 #: A key whose revision is the index at which the cluster was last recovered from one server.
 _RECOVERED: Final = path("recovery", "last")
 
-#: The store's configuration. It uses Consul's limits, except where Shoal's own records need higher
-#: limits. The value size limit also differs, because an operator may raise it; `agent.settings`
-#: defines its upper bound.
+#: The store's configuration. The limits are Consul's, except where Shoal's own records need higher
+#: limits. The value size limit is also higher, because an operator may raise `kv_max_value_size` up
+#: to `agent.settings.REQUEST_BYTES_MAX`.
 CONFIG: Final = attrs.evolve(
     CONSUL_CONFIG,
     key_size_max=65_536,
@@ -79,11 +79,11 @@ CONFIG: Final = attrs.evolve(
 
 
 class ConsulReplica(Replica):
-    """One server's replica of the tree with Consul's records.
+    """One server's replica of the key-value store that holds the users' keys and Consul's records.
 
     Attributes:
         consensus: Returns the server's own Raft status.
-        gate: The server's own ACL settings.
+        gate: The ACL settings in this server's configuration.
         lease_index: Returns the commit index if the server is a leader with a valid lease.
         lookups: The secondary indexes.
     """
@@ -130,7 +130,10 @@ class ConsulReplica(Replica):
         self._recovered_at = 0 if recovered is None else recovered.mod_revision
 
     def skip_to(self, index: int) -> None:
-        """Skip to an index. No read then reports a lower index, so all blocking queries return."""
+        """Advance the replica to `index`.
+
+        No later read reports a lower index, so all blocking queries return.
+        """
         super().skip_to(index - 1)
         self.store.apply(Put(_RECOVERED, b"\x80"), index=index)  # an empty record
         self._records_version += 1
@@ -138,7 +141,7 @@ class ConsulReplica(Replica):
 
     @property
     def secret(self) -> str:
-        """The secret of the servers' own token, "" if there is none yet."""
+        """The secret of the servers' internal token; "" until the ACL settings are stored."""
         settings = Reader(self.store, EVERYTHING, 0.0).record("settings", ACL)
         return "" if settings is None else str(settings["Secret"])
 
@@ -156,7 +159,10 @@ class ConsulReplica(Replica):
         return self._rights.of(self.store, secret, at)
 
     def enforces_acls(self, *, writes: bool = False) -> bool:
-        """Return whether the server's own ACL settings are in effect for a read or a write."""
+        """Return whether the stored ACL settings are as strict as this server's configuration.
+
+        With `writes`, the server must also have caught up with the log.
+        """
         gate = self.gate
         return not gate.enabled or gate.is_open(self._rights.settings(self.store), writes=writes)
 
@@ -174,7 +180,10 @@ class ConsulReplica(Replica):
     # --- requests of other agents
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:
-        """Reject any request that is not a call, because only calls carry a token to check."""
+        """Reject watches, and reads and writes that are not calls, because they carry no token.
+
+        Return `Retry` for a call that must wait for the ACL settings, and None to accept a request.
+        """
         if kind in _CALLED:
             is_call = not data or data.startswith(CALL)
             call = data
@@ -233,7 +242,7 @@ class ConsulReplica(Replica):
         return self._records_version, 0 if is_of_records else self.store.applied_index
 
     def query(self, data: bytes) -> Answer:
-        """Serve another agent's read; empty `data` only checks that this replica is up to date."""
+        """Serve another agent's read; empty `data` is a read barrier and gets an empty response."""
         if not data:
             return Done(b"")
         if not data.startswith(CALL):
@@ -327,7 +336,7 @@ class ConsulReplica(Replica):
         return value
 
     def _next(self, index: int) -> int:
-        """Return the index of the next change, which is the entry's index unless that is in use.
+        """Return the next change's index: `index`, or higher if the store has reached `index`.
 
         One entry may change the tree in several steps, and a snapshot restored from another cluster
         may contain higher indexes.
@@ -372,7 +381,7 @@ class _TooLargeYet(TooLarge):
 
 
 def _refusal(command: Command) -> TxnFailed | None:
-    """Return the error for values that are too large for older servers."""
+    """Return the failure for a command with a value too large for older servers, or None."""
     for number, operation in enumerate(command.then if isinstance(command, Txn) else (command,)):
         size = len(getattr(operation, "value", None) or b"")
         if size > VALUE_SIZE_MAX:
@@ -382,10 +391,10 @@ def _refusal(command: Command) -> TxnFailed | None:
 
 
 def answered(decide: Callable[[], Any]) -> bytes:
-    """Encode the result of a function, or its rejection, as bytes.
+    """Call `decide`, and encode its result or its `ConsulError` as a response.
 
-    Any other exception also becomes a rejection. All servers apply the same log entry, so an
-    uncaught exception would crash every server.
+    Any other exception except `MemoryError` becomes a response with status 500. All servers apply
+    the same log entry, so an uncaught exception would crash every server.
     """
     try:
         return bytes(msgpack.packb((200, decide()), default=_whole))
@@ -403,7 +412,7 @@ def _rejection(error: Exception) -> bytes:
 
 
 def split_found(data: bytes) -> tuple[bytes, int]:
-    """Split the response to a read into the encoded result and `Found.seen`, without decoding it.
+    """Split the response to a read into the result, which stays encoded, and `Found.seen`.
 
     Raises:
         ConsulError: The response is a rejection.

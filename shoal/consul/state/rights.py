@@ -22,7 +22,7 @@ from shoal.consul.state.tree import Record, path
 GLOBAL_MANAGEMENT: Final = "00000000-0000-0000-0000-000000000001"
 ANONYMOUS: Final = "00000000-0000-0000-0000-000000000002"
 
-#: The name whose index is updated whenever permissions may have changed.
+#: The name under `changed/` whose index is updated whenever permissions may have changed.
 ACL: Final = "acl"
 
 #: The key with the index of the last ACL change, which every request reads.
@@ -86,7 +86,7 @@ class Rights:
         return bool(self.settings(store).get("CoverRecords"))
 
     def _refresh(self, store: Store) -> None:
-        """Clear the cache if it may be stale."""
+        """Clear the cache and reread the settings after an ACL change or if the cache is full."""
         changed = store.state.tree.records.get(_CHANGED)  # each change creates a new row
         is_same = store is self._store and changed is self._changed
         if not is_same or len(self._known) >= _CACHE_MAX:
@@ -113,7 +113,9 @@ class Rights:
 
 
 def resolve(state: Reader, secret: str) -> Found:
-    """Return the rules of a token, given its secret, for `access_from`.
+    """Return the rules of the token with the given secret, in the form that `access_from` reads.
+
+    The value is None if ACLs are disabled, or if the secret is that of the servers' internal token.
 
     Raises:
         ConsulError: The token is unknown or has expired.
@@ -166,7 +168,7 @@ def token_of(state: Reader, secret: str) -> Record | None:
 
 
 def roles_of(state: Reader, token: Record) -> Iterator[Record]:
-    """Yield the existing roles of a token."""
+    """Yield the roles of a token, skipping roles that have been deleted."""
     for id_ in token["Roles"]:
         role = state.record("roles", id_)
         if role is not None:

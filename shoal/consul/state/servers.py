@@ -8,7 +8,7 @@ from shoal.consul.state.reader import Found, Reader
 
 
 def consensus(state: Reader) -> Found:
-    """Return the leader and the voters, from the responding server's view."""
+    """Return the leader, voters and learners, as the responding server knows them."""
     return Found(state.consensus(), 0)
 
 

@@ -1,7 +1,7 @@
 """Saving and restoring the whole state: `/v1/snapshot`.
 
-A snapshot is uploaded in parts, because it is too large for one log entry. Every server
-joins the parts when it applies the final call.
+A snapshot is uploaded in parts, because a snapshot may be too large for one log entry. Every server
+joins the parts when the server applies the `restore` call.
 """
 
 from __future__ import annotations
@@ -28,19 +28,19 @@ def allowed(state: Reader) -> Found:
 
 
 def save(state: Reader) -> Found:
-    """Return the whole state in chunks, which can be read while the state keeps changing."""
+    """Return an iterable of the state's chunks, which later writes to the state do not affect."""
     need(state.access, "acl", "", WRITE)
     return Found(SnapshotWriter(state.store.view()), state.store.applied_index)
 
 
 def stage(state: Draft, id_: str, place: int, part: bytes) -> None:
-    """Store a part of a snapshot to restore."""
+    """Store part number `place` of the snapshot upload `id_`, for a later `restore`."""
     need(state.access, "acl", "", WRITE)
     state.put({"Part": part}, "restores", id_, f"{place:08}")
 
 
 def restore(state: Draft, id_: str) -> None:
-    """Replace the whole state with the snapshot in the stored parts."""
+    """Replace the whole state with the snapshot whose parts were uploaded under `id_`."""
     need(state.access, "acl", "", WRITE)
     reader = SnapshotReader(Store.importer)
     try:
@@ -53,7 +53,7 @@ def restore(state: Draft, id_: str) -> None:
 
 
 def staged(state: Reader) -> Found:
-    """Return the number of stored parts of each snapshot."""
+    """Return the number of stored parts of each unfinished snapshot upload."""
     need(state.access, "acl", "", WRITE)
     return Found([*Counter(key[0] for key in state.names("restores")).items()], 0)
 

@@ -74,13 +74,14 @@ EMPTY: Final[Record] = {
 
 
 def establish(state: Draft, settings: Record, master: Record | None) -> str:
-    """Store the ACL settings when a leader is elected; return the servers' secret.
+    """Store the ACL settings when a leader is elected; return the servers' internal secret.
 
     Args:
         state: The state.
-        settings: The settings, and a new secret for the servers that is used if there is
-            none yet. `CoverRecords` enables permission checks for each individual record,
-            once all servers support them. `Primary` names the primary datacenter.
+        settings: The ACL settings. `Secret` is a new secret for the servers' internal token, and is
+            used only if no secret is stored yet. `CoverRecords` enables permission checks for each
+            record, and is set once all servers support such checks. `Primary` names the primary
+            datacenter.
         master: The accessor and the secret of the configured management token, or None.
     """
     known = state.record("settings", ACL)
@@ -116,15 +117,16 @@ def establish(state: Draft, settings: Record, master: Record | None) -> str:
 
 
 def bootstrap(state: Draft, accessor: str, secret: str, reset: int) -> Record:
-    """Create the first management token, which is allowed once.
+    """Create the first management token; a second bootstrap is rejected unless `reset` allows it.
 
     Args:
         state: The state.
         accessor: The token's accessor.
         secret: The token's secret.
-        reset: The index in the reset file, with which an operator allows another bootstrap; 0
-            without the file. The index is accepted only with the servers' own token, because other
-            clients could guess the index.
+        reset: The index in the file `acl-bootstrap-reset`, which an operator writes to allow
+            another bootstrap; 0 if there is no file. The index is accepted only from a token with
+            ACL write permission, such as the servers' internal token, because any client could
+            guess the index.
     """
     if primary := primary_of(state):
         raise denied(f"the first token is made in the primary datacenter, {primary}")
@@ -155,7 +157,8 @@ def create(state: Draft, token: Record, ttl: int, expires: float = 0.0) -> Recor
         state: The state.
         token: The token's fields, with an accessor and a secret.
         ttl: Nanoseconds after which the token expires; 0 for never.
-        expires: When the token expires, in seconds since 1970, instead of `ttl`.
+        expires: The time at which the token expires, in seconds since 1970; 0 for none. Only one of
+            `ttl` and `expires` may be set.
     """
     need(state.access, "acl", "", WRITE)
     if not token.get("Local"):
@@ -197,8 +200,8 @@ def update(state: Draft, token: Record, expires: float = 0.0) -> Record:
     Args:
         state: The state.
         token: The token's new fields.
-        expires: The request's expiration time, which must equal the current one; 0 for
-            none.
+        expires: The expiration time in the request, which must equal the token's stored expiration
+            time; 0 if the request has none.
     """
     need(state.access, "acl", "", WRITE)
     accessor = token["AccessorID"]
@@ -279,7 +282,7 @@ def tokens(state: Reader, policy: str, role: str) -> Found:
 
 
 def expired(state: Reader) -> Found:
-    """Return the accessor IDs of the expired tokens that this datacenter must delete."""
+    """Return the accessor IDs of expired tokens, except those copied from the primary."""
     need(state.access, "acl", "", READ)
     shown = [
         record["AccessorID"]
@@ -324,7 +327,7 @@ def _time(seconds: float) -> str:
 
 
 def _linked(state: Reader, token: Record) -> Record:
-    """Return a token whose links are the ids of existing policies and roles."""
+    """Return `token` with its policy and role links resolved to IDs, and identities validated."""
     roles: dict[str, None] = {}
     for link in token["Roles"]:
         id_, name = link.get("ID", ""), link.get("Name", "")
@@ -339,7 +342,7 @@ def _linked(state: Reader, token: Record) -> Record:
 
 
 def put_token(state: Draft, token: Record) -> None:
-    """Write a token. It must have all fields of `EMPTY`, plus `AuthMethod` after a login."""
+    """Write a token, which must have all fields of `EMPTY`; `AuthMethod` is optional."""
     kept = {name: token[name] for name in EMPTY}
     if token.get("AuthMethod"):
         kept["AuthMethod"] = token["AuthMethod"]

@@ -1,4 +1,4 @@
-"""Transactions on keys, nodes, services and checks: `/v1/txn`. All operations succeed, or none.
+"""Atomic transactions on keys, nodes, services and checks: `/v1/txn`.
 
 Key operations are executed by `kvstore`, in the same step as the changes to other records.
 
@@ -31,7 +31,8 @@ Step: TypeAlias = "Sequence[Any]"
 #: The results, and the errors with the indexes of their operations.
 Outcome: TypeAlias = "tuple[Iterable[Record], list[Record]]"
 
-#: The return value of an operation: a result, or a stored row that `_shown` converts later.
+#: The result of an operation: either a record in the response format, or a stored row that `_shown`
+#: converts later.
 _Result: TypeAlias = "Record | Row"
 
 _KV_WRITES: Final = ("set", "cas", "lock", "unlock", "delete", "delete-tree", "delete-cas")
@@ -40,8 +41,8 @@ KV_VERBS: Final = (
     *_KV_WRITES,
     *("get", "get-tree", "check-index", "check-session", "check-not-exists"),
 )
-#: A check that always fails. It rolls back a rejected transaction, while errors in key operations
-#: are still reported.
+#: A check operation that always fails. The check is appended to a transaction that already has an
+#: error. The key operations then change nothing, but still report their own errors.
 _NEVER: Final = Check("\0never")
 
 
@@ -101,7 +102,7 @@ def _run_keys(
     results: dict[int, Sequence[_Result]],
     errors: dict[int, str],
 ) -> None:
-    """Run the operations on keys, together with the other writes."""
+    """Run the key operations, and commit them atomically with the draft's pending changes."""
     commands: list[Operation] = [operation(op) for op in keys.values()]
     if errors:
         commands.append(_NEVER)
@@ -132,7 +133,7 @@ def _run_keys(
 
 
 def _readable(access: Access, prefix: str, rows: Sequence[Row]) -> Sequence[Row]:
-    """Return the keys with a prefix that may be read."""
+    """Return the rows under `prefix` that `access` may read."""
     if access.allows_all(prefix, READ):
         return rows
     return [row for row in rows if access.allows("key", row[KEY], READ)]

@@ -1,13 +1,13 @@
 r"""The keys of Consul's own records: hidden keys, in the same tree as the users' keys.
 
-    \0consul/nodes/NAME              one record a key, by table
+    \0consul/nodes/NAME             one key per record, grouped by table
     \0consul/services/NODE/ID
-    \0consul/changed/nodes          touched whenever the table changes: its index
-    \0consul/changed/service/NAME   touched whenever the health of a service may have changed
+    \0consul/changed/nodes          rewritten whenever the table changes
+    \0consul/changed/service/NAME   rewritten whenever the health of the service may have changed
 
-A record's `CreateIndex` and `ModifyIndex` are its key's indexes. Writing an identical record
-changes nothing. A blocking query waits for one key under `changed`, regardless of how many records
-it reads.
+A record's `CreateIndex` and `ModifyIndex` are the indexes of the record's key. Writing an identical
+record changes nothing. The index of a key under `changed` is the index of the table or service. A
+blocking query watches only keys under `changed`, regardless of how many records the query reads.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 | module | responsibility |
 |---|---|
-| rendering | fills a template with the data found so far, and lists the missing data; pure |
-| lookups | the data that templates can use, and the requests for it |
+| rendering | renders a template with the data fetched so far, and lists missing data; no I/O |
+| lookups | defines the data that templates can use, and the HTTP requests that fetch the data |
 | running | waits for changes, writes files and runs commands |
 
 Templates use Jinja2 syntax.

@@ -1,4 +1,4 @@
-"""The data that templates can use, and the requests for it."""
+"""The data that templates can use, and the HTTP requests that fetch the data."""
 
 from __future__ import annotations
 
@@ -16,8 +16,9 @@ class Lookup(NamedTuple):
     """A piece of data that a template uses.
 
     Attributes:
-        kind: One of `KINDS`.
-        name: The name of the key, the service and so on; "" for all.
+        kind: The kind of data, which is a key of `KINDS`.
+        name: The key, prefix or service to look up, optionally followed by `@DATACENTER`. Kinds
+            that list all nodes, services or datacenters need no name.
     """
 
     kind: str

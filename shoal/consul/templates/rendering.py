@@ -14,7 +14,7 @@ from jinja2.lexer import TOKEN_DATA, Token, TokenStream
 
 from shoal.consul.templates.lookups import Lookup
 
-#: The placeholder for missing data: it is empty, and so are all its attributes.
+#: The placeholder for missing data. The placeholder and all its attributes render as "".
 _UNKNOWN: Final = jinja2.ChainableUndefined()
 
 
@@ -27,9 +27,10 @@ class Rendered:
     """The result of rendering a template.
 
     Attributes:
-        text: The text; complete only if nothing is missing.
-        used: All data that the template used.
-        missing: The part of `used` that has not been found yet.
+        text: The rendered text, which is complete only if `missing` is empty.
+        used: The lookups that the template used.
+        missing: The lookups in `used` whose data has not been fetched yet, or whose key does not
+            exist.
     """
 
     text: str
@@ -89,7 +90,7 @@ class Template:
         """Render the template.
 
         Args:
-            known: The data found so far.
+            known: The data fetched so far, by lookup.
             environment: The variables for the function `env`.
 
         Raises:

@@ -1,4 +1,4 @@
-"""Waits for changes, writes files and runs commands."""
+"""Watches the data that templates use, rewrites the target files, and runs their commands."""
 
 from __future__ import annotations
 
@@ -61,11 +61,11 @@ class _Work:
 
 
 class Runner:
-    """Keeps the files of some templates up to date.
+    """Keeps the target files of the given jobs up to date.
 
     Args:
         client: Sends requests to the agent.
-        jobs: The files.
+        jobs: The templates to render, with their target files and commands.
 
     Raises:
         TemplateFault: A template cannot be read, or is invalid.
@@ -89,7 +89,7 @@ class Runner:
                 for.
 
         Returns:
-            0, or with `once` the exit code of a command that failed.
+            Only with `once`: the exit code of a command that failed, or 0 if no command failed.
 
         Raises:
             TemplateFault: A template cannot be rendered.
@@ -159,7 +159,7 @@ class Runner:
                 threading.Thread(target=self._follow, args=(lookup,), daemon=True).start()
 
     def _follow(self, lookup: Lookup) -> None:
-        """Keep requesting one dependency, as long as a template uses it."""
+        """Run blocking queries for `lookup` for as long as a template uses its data."""
         request = request_for(lookup)
         index, failures = 0, 0
         while lookup in self._watched:
@@ -197,7 +197,10 @@ def _load(source: Path) -> Template:
 
 
 def _write(job: Job, text: str) -> int:
-    """Write a file if its text differs, then run its command; return the command's exit code."""
+    """Write `text` to the job's target, run the job's command, and return the exit code.
+
+    If the file already has that content, do nothing and return 0.
+    """
     data = text.encode(errors=BYTES)
     if job.target is None:
         sys.stdout.flush()

@@ -1,7 +1,8 @@
-"""A client agent's access to other datacenters, through its own datacenter's servers.
+"""A client agent's access to other datacenters, relayed by the servers of the local datacenter.
 
-The session is between the client and the remote datacenter, so a write is executed once even if
-messages are lost in transit. Servers discover each other through the WAN pool; see `pool`.
+The client agent holds its Raft client session with the remote datacenter, not with the relay. A
+write is therefore executed at most once, even if the agent retries after a lost message. Servers
+discover each other through the WAN pool; see `pool`.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from shoal.node.wire.responses import Answer
 
 
 class WanClient:
-    """A client agent's view of the WAN pool, obtained through its own servers.
+    """A client agent's view of the WAN pool, obtained from the servers of the local datacenter.
 
     Args:
         settings: The agent's settings.
@@ -81,10 +82,11 @@ class WanClient:
             raise Refused(answer.reason)
 
     async def pass_on(self, *asked: object) -> Answer:
-        """Send a request to the relay of a server in the local datacenter, once.
+        """Send a request to the relay of a server in the local datacenter, without retrying.
 
         Raises:
-            ConnectionError: The server may or may not have executed the request.
+            ConnectionError: No response arrived. The server may or may not have executed the
+                request.
         """
         return await self._node.requests.send_once(RequestKind.RELAY, msgpack.packb(asked))
 
@@ -95,7 +97,7 @@ class WanClient:
 
 
 class _DistantRequests(StoreClient):
-    """Sends requests to another datacenter through local servers, which choose the target."""
+    """Sends requests to another datacenter; a local server relays them and picks the target."""
 
     def __init__(self, pool: WanClient, datacenter: str, name: str, patience: float) -> None:
         rng = Random(SystemRandom().getrandbits(64))

@@ -36,12 +36,14 @@ class Elsewhere:
         self.requests = requests
 
     def contact(self) -> tuple[int, bool]:
-        """Always report that a leader is known; the remote servers perform the actual check."""
+        """Return `(0, True)`: assume that a leader is known, because the remote servers check."""
         return 0, True
 
 
 async def access_by(link: StateClient, token: str) -> Access:
-    """Return a token's permissions in a datacenter; policies may apply only in some datacenters.
+    """Return a token's permissions in the datacenter of `link`.
+
+    Permissions can differ between datacenters, because a policy may be limited to some of them.
 
     Raises:
         ConsulError: The token is unknown in that datacenter, or no server responds.
@@ -56,9 +58,9 @@ class Datacenters:
     Args:
         settings: The agent's settings.
         node: The agent's node, in its own datacenter.
-        link: The connection to the state of the local datacenter.
-        pool: The pool of all datacenters' servers; a client agent sees the pool through the local
-            servers.
+        link: The client for the local datacenter's state.
+        pool: The WAN pool on a server, or the `WanClient` on a client agent; None if WAN gossip is
+            disabled.
     """
 
     def __init__(
@@ -85,7 +87,7 @@ class Datacenters:
         return name in {"", self._settings.datacenter}
 
     async def link(self, name: str) -> StateClient:
-        """Return the connection to the state of a datacenter; "" is the local datacenter.
+        """Return the client for the state of a datacenter; "" is the local datacenter.
 
         Raises:
             ConsulError: The datacenter is unreachable.
@@ -147,16 +149,18 @@ class Datacenters:
     async def fail_over(
         self, token: str, query: dict[str, Any], origin: str
     ) -> tuple[str, int, list[dict[str, Any]]]:
-        """Execute a prepared query in other datacenters, after its own datacenter had no results.
+        """Execute a prepared query in its failover datacenters, until one datacenter has results.
 
         Args:
             token: The secret of the token to use.
             query: The query.
-            origin: The query's own datacenter; "" for the local one.
+            origin: The datacenter in which the query found no instances; "" for the local
+                datacenter.
 
         Returns:
-            The datacenter that responded, the number of datacenters tried, and the results. The
-            results contain addresses that are reachable from the local datacenter.
+            The datacenter that had results, the number of datacenters tried, and the instances.
+            If no datacenter had results, the first value is `origin`. With `translate_wan_addrs`,
+            remote instances have their WAN addresses.
         """
         wanted, origin = query["Service"]["Failover"], origin or self._settings.datacenter
         others = [name for name in await self.names() if name != origin]
@@ -179,7 +183,9 @@ class Datacenters:
     async def gossip_keys(
         self, token: str, change: KeyChange | None, key: bytes, *, everywhere: bool
     ) -> list[PoolAnswered]:
-        """Change a key in the local pool or all pools, or list the keys if `change` is None.
+        """Change a gossip key, or list the keys if `change` is None.
+
+        The operation covers all pools with `everywhere`, and otherwise only the local LAN pool.
 
         Raises:
             ConsulError: A datacenter does not respond.
@@ -192,7 +198,7 @@ class Datacenters:
     # --- the servers of all datacenters
 
     def members(self) -> list[dict[str, Any]]:
-        """Return the members of the WAN pool, if this agent is in the pool."""
+        """Return the members of the WAN pool; an empty list if this agent is not in the pool."""
         peers = self._pool.peers if isinstance(self._pool, WanPool) else ()
         return [describe(peer) for peer in peers]
 
@@ -201,7 +207,10 @@ class Datacenters:
         return self._pool.statistics() if isinstance(self._pool, WanPool) else {}
 
     def peers(self, name: str) -> list[tuple[str, Any]]:
-        """Return the servers of a datacenter, each with its node's name."""
+        """Return the known members of a datacenter, each with its node name.
+
+        For a remote datacenter, only the servers are known.
+        """
         if self.is_here(name) or self._pool is None:
             return [(peer.name, peer) for peer in self._node.known]
         return [

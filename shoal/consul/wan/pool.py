@@ -1,4 +1,4 @@
-"""The WAN pool of all datacenters' servers, and the connections to their states.
+"""The WAN pool of all datacenters' servers, and the clients for requests to other datacenters.
 
 Every server is a member under the name `NODE.DATACENTER`, and announces its server port to
 the pool. A request for another datacenter therefore goes directly to one of that
@@ -76,7 +76,7 @@ class WanPool:
         return int(self._member.address[1])
 
     async def attach(self, node: ConsulNode) -> None:
-        """Announce this server's server port to the WAN pool."""
+        """Announce the server port of `node` in this member's WAN gossip tags."""
         own = next(peer for peer in node.known if peer.name == node.name)
         server = parse_server(own.tags.get(TAG, ""))
         assert server is not None, "only servers may join the WAN pool"
@@ -84,7 +84,7 @@ class WanPool:
         await self._member.set_tags(self._tags | {"port": own.tags["port"], TAG: tag})
 
     async def close(self) -> None:
-        """Disconnect without leaving, so that the server is still a member when it restarts."""
+        """Disconnect without leaving the pool, so that the server stays a member on restart."""
         for requests in self._requests.values():
             await requests.close()
         await self._member.close()
@@ -172,7 +172,10 @@ class WanPool:
         return await self._member.gossip_keys(change, key)
 
     async def events(self, node: ConsulNode, prefix: str) -> None:
-        """On the leader, fire events from other datacenters in the local datacenter."""
+        """Receive events for this datacenter from the WAN pool, until cancelled.
+
+        If `node` is the leader, fire each event in the LAN pool, with `prefix` before the name.
+        """
         async for event in self._member.events():
             home = EVENT + self._settings.datacenter
             if isinstance(event, UserEventReceived) and event.name == home and node.leads:
@@ -181,7 +184,7 @@ class WanPool:
                     await node.fire(prefix + name.decode(errors="replace"), payload)
 
     async def look(self, node: ConsulNode) -> None:
-        """Periodically join all servers of the local datacenter to the WAN pool."""
+        """Periodically join any local server that is missing from the WAN pool, until cancelled."""
         while True:
             there = {peer.name for peer in self.peers if peer.status is Status.ALIVE}
             for peer in node.known:

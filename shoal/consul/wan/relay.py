@@ -47,7 +47,7 @@ class Relay:
     pool: WanPool
 
     async def __call__(self, data: bytes) -> Answer:
-        """Handle a request; never raises."""
+        """Handle an encoded request from a client agent; an invalid request gets `Refused`."""
         try:
             asked = msgpack.unpackb(data)
         except (ValueError, TypeError):

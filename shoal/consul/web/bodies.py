@@ -1,8 +1,8 @@
 """Limits on incoming request bodies: a timeout for each, and a total size for all.
 
-A body's timeout is `TIME`, plus one second for each `RATE` bytes received. If the incomplete bodies
-together exceed `SIZE_MAX` bytes, the oldest body is aborted. A body that is sent without pauses is
-complete before it becomes the oldest.
+A body's timeout is `TIME` seconds, plus one second for each `RATE` bytes received. If the
+incomplete bodies together exceed `SIZE_MAX` bytes, the oldest body is aborted. A body that is sent
+without pauses is normally complete before it becomes the oldest.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ SIZE_MAX: Final = 128 << 20
 
 
 class Bodies:
-    """The unfinished bodies of one server."""
+    """Reads the request bodies of one HTTP server, and tracks the size of the incomplete ones."""
 
     def __init__(self) -> None:
         self._sizes: dict[asyncio.Timeout, int] = {}  # the oldest first
         self._size = 0
 
     async def read(self, content: StreamReader, limit: int) -> tuple[bytes, int]:
-        """Return a body and its size; beyond `limit` bytes, return only the size read so far.
+        """Return a body and its size; beyond `limit` bytes, return `b""` and the size so far.
 
         Raises:
             ConsulError: Reading the body timed out.

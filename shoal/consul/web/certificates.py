@@ -9,7 +9,8 @@ from typing import Any, Final
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
 
-#: Older TLS versions are treated as 1.2, because current libraries only partly support them.
+#: Maps the values of `tls_min_version` to TLS versions. Versions before 1.2 are treated as 1.2,
+#: because current TLS libraries only partly support the older versions.
 _VERSIONS: Final = {
     "tls10": ssl.TLSVersion.TLSv1_2,
     "tls11": ssl.TLSVersion.TLSv1_2,
@@ -19,7 +20,7 @@ _VERSIONS: Final = {
 
 
 class ReplaceableContext(ssl.SSLContext):
-    """A listener's context that delegates each new connection to `current`.
+    """A listener's TLS context that delegates each new connection to the context `current`.
 
     Reloading the files into one context is not enough, because OpenSSL cannot remove a CA from a
     context.

@@ -1,12 +1,12 @@
 """HTTP client connections, and the limits on the resources that each can use.
 
-| a client that | consequence |
+| client behaviour | consequence |
 |---|---|
-| opens a connection, or sends part of the request headers | has `HEAD_TIME` for the rest |
-| is one of more than `SILENT_MAX` such clients | is disconnected, oldest first |
-| does not finish the TLS handshake | is disconnected after `HANDSHAKE_TIME` |
-| is idle between requests | is disconnected after 2 minutes, or to make room for others |
-| has more than `http_max_conns_per_client` connections | gets an error response |
+| sends no or partial request headers | disconnected after `HEAD_TIME` seconds |
+| has incomplete headers, with over `SILENT_MAX` such clients | disconnected, oldest first |
+| does not finish the TLS handshake | disconnected after `HANDSHAKE_TIME` seconds |
+| is idle between requests | disconnected after 2 minutes, or when file descriptors run low |
+| exceeds `http_max_conns_per_client` connections | the new connection gets status 429 |
 
 The `bodies` module limits request bodies.
 """
@@ -83,13 +83,13 @@ class ConnectionLimiter:
     """Tracks connections with no request in flight, and closes the oldest to enforce limits.
 
     Args:
-        room: Returns how many more connections are allowed; negative if some must be
+        room: Returns the number of additional connections allowed; negative if connections must be
             closed.
 
     Attributes:
-        silent: The connections with incomplete request headers, and when each began
-            waiting.
-        idle: The keep-alive connections between requests, and when each became idle.
+        silent: Maps each connection with incomplete request headers to the time at which the wait
+            for the headers began.
+        idle: Maps each keep-alive connection between requests to the time at which it became idle.
     """
 
     def __init__(self, room: Callable[[], int]) -> None:
@@ -170,7 +170,7 @@ class LimitedServer(web.Server):
         return connection
 
     def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
-        """Count a connection; close it immediately if its client has too many."""
+        """Count a new connection; if its client is over the limit, send 429 and close it."""
         super().connection_made(handler, transport)
         host = self._hosts[handler] = str((transport.get_extra_info("peername") or ("",))[0])
         self._count[host] += 1
@@ -201,7 +201,7 @@ def connections_max() -> int:
 
 
 class SecureSite(web.SockSite):
-    """An HTTPS listener with a TLS handshake timeout of a few seconds."""
+    """An HTTPS listener with a TLS handshake timeout of `HANDSHAKE_TIME` seconds."""
 
     async def start(self) -> None:
         """Accept connections."""

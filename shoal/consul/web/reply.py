@@ -16,7 +16,7 @@ REFUSED: Final = {
     "X-Consul-LastContact": "0",
 }
 
-#: Paths whose error responses lack these headers.
+#: The path prefixes whose error responses lack the `REFUSED` headers.
 _SILENT: Final = (
     "/v1/agent/",
     "/v1/kv/",
@@ -36,7 +36,7 @@ def refused(error: ConsulError, route: str) -> ConsulError:
 
 @frozen
 class Reply:
-    """The result of a read, and how it was read.
+    """The result of a read, with the consistency information for the response headers.
 
     Attributes:
         found: The result.
@@ -69,5 +69,5 @@ class Reply:
 
     @property
     def all_headers(self) -> dict[str, str]:
-        """`headers` with the consistency, for the paths of the catalog, health and queries."""
+        """`headers` plus the consistency mode, for the catalog, health and query endpoints."""
         return self.headers | {"X-Consul-Effective-Consistency": self.consistency}

@@ -14,13 +14,14 @@ from shoal.consul.rules.shapes import Malformed, Shape, load
 from shoal.consul.state.access import Access, Asked
 from shoal.parsing.durations import SECOND, parse_duration
 
-#: The default and the maximum wait of a blocking query, in seconds.
+#: The default and the maximum wait time of a blocking query, in seconds.
 WAIT: Final = 300.0
 WAIT_MAX: Final = 600.0
 
 _BEARER: Final = re.compile(r"bearer +(\S+) *", re.IGNORECASE)
 _ESCAPE: Final = re.compile(r"%(?![0-9a-fA-F]{2})")
-#: Paths that reject a namespace, as in the free edition of Consul.
+#: Matches the paths on which a request for a namespace is rejected, as in Consul's open-source
+#: edition.
 _SPACED: Final = re.compile(
     r"/v1/(acl/(auth|binding|polic|role|token(?!/self))|agent/(check|health|service)|health/|kv/"
     r"|catalog/(?!datacenters|nodes)|internal/ui/|session/)"
@@ -37,11 +38,11 @@ class Reading:
 
     Attributes:
         consistency: "leader", "consistent" or "stale".
-        index: The index of an earlier response, to wait for a change; 0 to return
-            immediately.
+        index: The index of an earlier response. The read blocks until the result's index is higher,
+            for at most `wait` seconds. With 0, the read returns immediately.
         wait: The maximum time to wait, in seconds.
-        max_stale: The maximum lag of a stale read behind the leader, in seconds; None for
-            any.
+        max_stale: The maximum time in seconds since the server's last leader contact for a stale
+            read; None for no limit.
     """
 
     consistency: str = "leader"
@@ -67,7 +68,7 @@ class Checks:
     rights: list[Asked] = field(factory=list)
 
     def watched(self, access: Access) -> Access:
-        """Wrap permissions so that any check of them is recorded."""
+        """Wrap `access` so that `were_made` becomes true when any permission is checked."""
         self.rights.append(Asked(access))
         return self.rights[-1]
 
@@ -82,9 +83,9 @@ class Request:
     """One request.
 
     Attributes:
-        method: "GET", ...
+        method: The HTTP method, such as "GET".
         path: The path, decoded.
-        options: The query parameters, in order.
+        options: Maps the name of each query parameter to its values, in order.
         headers: The headers; the server's mapping ignores the case of names.
         body: The body.
         route: The part of the path that selects the endpoint. The rest of the path is the argument.
@@ -158,11 +159,11 @@ class Request:
         return self.get("dc")
 
     def at(self, datacenter: str) -> Request:
-        """Return the request with another target datacenter; unchanged if the name is ""."""
+        """Return a copy of the request for `datacenter`; return the request itself for ""."""
         return evolve(self, options={**self.options, "dc": [datacenter]}) if datacenter else self
 
     def by(self, token: str) -> Request:
-        """Return the request with another token, given its secret."""
+        """Return a copy of the request that uses the token secret `token`."""
         return evolve(self, options={**self.options, "token": [token]})
 
     def reading(self) -> Reading:
@@ -203,7 +204,8 @@ class Request:
         """Return the body as a record.
 
         Raises:
-            ConsulError: The body does not have that shape.
+            ConsulError: The body is not JSON that fits `shape`. The message begins with
+                `complaint`.
         """
         try:
             return shape.read(load(self.body)) or {}
@@ -212,10 +214,12 @@ class Request:
 
 
 def check_namespace(request: Request) -> None:
-    """Reject a request for a namespace, because the response would cover the whole state.
+    """Reject a request that names a namespace, because Shoal does not support namespaces.
+
+    Ignoring the namespace would make the request apply to the whole state.
 
     Raises:
-        ConsulError: The request names a namespace.
+        ConsulError: The request names a namespace, and its path matches `_SPACED`.
     """
     if request.headers.get("x-consul-namespace"):
         where = 'header: "X-Consul-Namespace"'
@@ -233,7 +237,7 @@ def refuse(status: int, text: str) -> NoReturn:
 
 
 def _is_unsigned(text: str) -> bool:
-    """Return whether a string is a 64-bit number; `int` would raise for thousands of digits."""
+    """Return whether a string is an unsigned 64-bit integer in decimal."""
     return text.isascii() and text.isdecimal() and len(text) <= 40 and int(text) < 1 << 64
 
 

@@ -77,7 +77,7 @@ def write_json(value: Any, *, pretty: bool = False) -> bytes:
 
 
 def is_long(value: Any) -> bool:
-    """Return whether a value is a list or an object that should be written in pieces."""
+    """Return whether a value has more than `LONG` items, or is an object with such a member."""
     if isinstance(value, dict | list | Shown) and len(value) > LONG:
         return True
     return isinstance(value, dict) and any(map(is_long, value.values()))
@@ -121,7 +121,7 @@ def _whole(value: Any, *, pretty: bool = False) -> Iterator[bytes]:
 
 
 def compressed(pieces: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the gzip-compressed pieces; some may be empty."""
+    """Compress `pieces` into one gzip stream, and yield its chunks, some of which may be empty."""
     press = compressobj(1, wbits=16 + MAX_WBITS)
     yield from map(press.compress, pieces)
     yield press.flush()

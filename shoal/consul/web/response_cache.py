@@ -1,8 +1,8 @@
 """Caches the JSON bodies of reads, so that an unchanged result is built and encoded only once.
 
-A cached read differs from any other read only in its last step. The consistency check, the token
+A cached read differs from an uncached read only in the last step. The consistency check, the token
 check and the wait of a blocking query all run first. The cached body is then used if the state
-still has the version that the body was read from: see `ConsulReplica.version`.
+still has the version from which the body was read: see `ConsulReplica.version`.
 """
 
 from __future__ import annotations
@@ -38,9 +38,10 @@ class JsonBody:
         pretty: Whether the JSON is indented.
 
     Attributes:
-        data: The whole body. For a long list, `data` is None until `encode` has returned. It stays
-            None if the body is larger than `cache.RESULT_MAX`; in that case, use `pieces`.
-        gzipped: The compressed `data`, once a response has needed it.
+        data: The whole body. For a long list, `data` is None until `encode` has returned. If such a
+            body is larger than `cache.RESULT_MAX`, `data` stays None and the caller must use
+            `pieces`.
+        gzipped: The gzip-compressed `data`; None until a response needs the compressed form.
     """
 
     __slots__ = ("_is_true", "_pretty", "_started", "_steps", "_value", "data", "gzipped")
@@ -63,7 +64,7 @@ class JsonBody:
         return self._is_true
 
     async def encode(self) -> None:
-        """Encode a long list, one piece per event-loop iteration; concurrent calls cooperate."""
+        """Encode a long list, one piece per loop iteration; concurrent calls share the work."""
         for _ in self._steps:
             await asyncio.sleep(0)
 

@@ -4,11 +4,12 @@ An endpoint registers itself by a decorator:
 
     @route("GET", "/v1/catalog/nodes")
     @route("GET", "/v1/catalog/node/")          the rest of the path is its argument
-    @route("GET", "/v1/query/*/execute")        here it is the part in place of the star
+    @route("GET", "/v1/query/*/execute")        the part that matches the star is its argument
 
-An endpoint must check a permission: `agent.read` and `agent.write` do so for each record,
-and `agent.access` returns the permissions for everything else. If no permission was
-checked, the response is withheld, unless the route is declared public:
+An endpoint must check a permission. `agent.read` and `agent.write` check the permission for each
+record, and `agent.access` returns the permissions for any other check. If no permission was
+checked, the server replaces a successful, non-empty response with status 403, unless the route is
+declared public:
 
     @route("GET", "/v1/status/leader", is_public=True)
 """
@@ -36,7 +37,7 @@ PUBLIC: Final[set[tuple[str, str]]] = set()
 
 
 def route(method: str, path: str, *, is_public: bool = False) -> Callable[[Endpoint], Endpoint]:
-    """Register a request handler; with `is_public`, it need not check any permission."""
+    """Return a decorator that registers an endpoint; `is_public` waives the permission check."""
 
     def register(endpoint: Endpoint) -> Endpoint:
         methods = ROUTES.setdefault(path, {})

@@ -59,10 +59,10 @@ LOGGER = logging.getLogger("shoal.consul.http")
 _COMPRESS_FROM: Final = 1400
 #: Responses larger than this many bytes are compressed in a separate thread.
 _LARGE: Final = 1 << 18
-#: The listen backlog. If the backlog is full, a client retries its connection after a second.
+#: The listen backlog. If the backlog is full, the client's TCP stack retries after a second.
 _BACKLOG: Final = 4096
-#: The maximum number of connections accepted in one event-loop iteration. It is far below the
-#: number of reserved file descriptors.
+#: The maximum number of connections accepted in one event-loop iteration. The value is far below
+#: the number of reserved file descriptors.
 _ACCEPTED: Final = 100
 #: The maximum number of bytes of a request line or a header.
 _HEADERS_MAX: Final = 1 << 20
@@ -137,7 +137,10 @@ class HttpServer:
         )
 
     async def _serve(self, host: str, port: int, context: ssl.SSLContext | None) -> Address:
-        """Listen on a port, and return the first address. Port -1 disables the listener."""
+        """Listen on `port` at each configured host, and return the first bound address.
+
+        A negative port disables the listener.
+        """
         if port < 0:
             return "", 0
         assert self._runner is not None
@@ -345,7 +348,7 @@ async def _stream(
 
 
 def _invite(incoming: web.BaseRequest) -> None:
-    """Send `100 Continue` if the client waits for it, as curl does for a second.
+    """Send `100 Continue` if the client expects it; curl otherwise waits for a second.
 
     Raises:
         ConsulError: The `Expect` header has another value.
@@ -358,7 +361,7 @@ def _invite(incoming: web.BaseRequest) -> None:
 
 
 def _checked(request: Request, answer: Response) -> Response:
-    """Return the response, or an error instead if no permission was checked for it."""
+    """Return `answer`, or a 403 response if `answer` has data and no permission was checked."""
     is_empty = answer.stream is None and not answer.body and not answer.value
     if (
         request.checks.were_made

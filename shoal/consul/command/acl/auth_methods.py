@@ -39,7 +39,7 @@ _CONFIG: Final = {
 
 
 def _given(line: Line, options: dict[str, str]) -> Record:
-    """Return the fields whose options were given."""
+    """Return the fields whose options are on the command line; `options` maps field to option."""
     return {field: line.get(name) for field, name in options.items() if name in line.values}
 
 

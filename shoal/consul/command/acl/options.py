@@ -19,14 +19,14 @@ PLURALS: Final = {
     "token": "tokens",
 }
 
-#: The length of a full ID. A shorter string is an ID prefix, or a name in `_FIXED`.
+#: The length of a full ID. A string of another length is an ID prefix, or a name in `_FIXED`.
 _ID_SIZE: Final = 36
 _FIXED: Final = {
     ("policy", "global-management"): "00000000-0000-0000-0000-000000000001",
     ("token", "anonymous"): "00000000-0000-0000-0000-000000000002",
 }
 
-#: The fields that identify links and identities.
+#: The fields that identify a link to a policy or role, or a service or node identity.
 _KEYS: Final = ("ID", "Name", "ServiceName", "NodeName")
 
 
@@ -53,7 +53,7 @@ def whole_id(line: Line, kind: str, given: str) -> str:
 
 
 def links_of(line: Line) -> Record:
-    """Return the policies, roles and identities in the options."""
+    """Return the policies, roles and identities that the command-line options name."""
     sent: Record = {}
     for field, kind in (("Policies", "policy"), ("Roles", "role")):
         links = [{"ID": whole_id(line, kind, id_)} for id_ in line.values.get(f"{kind}-id", ())]
@@ -73,7 +73,7 @@ def links_of(line: Line) -> Record:
 
 
 def merged(known: list[Record] | None, new: list[Record]) -> list[Record]:
-    """Merge new links or identities into a list, replacing entries with the same name."""
+    """Append `new` to the links or identities in `known`, replacing those with equal ID or name."""
 
     def is_new(link: Record) -> bool:
         return any(name in each and each[name] == link.get(name) for each in new for name in _KEYS)
@@ -82,7 +82,7 @@ def merged(known: list[Record] | None, new: list[Record]) -> list[Record]:
 
 
 def read_value(value: str) -> str:
-    """Return an option's value: the string itself, a file for `@FILE`, or stdin for `-`."""
+    """Return an option's value, reading a file for `@FILE` and standard input for `-`."""
     if value == "-":
         return sys.stdin.read()
     if not value.startswith("@"):
@@ -94,7 +94,11 @@ def read_value(value: str) -> str:
 
 
 def named(line: Line, kind: str, about: Record) -> Record:
-    """Return the name and the description of a policy or role."""
+    """Return the `Name` and `Description` fields that the command-line options specify.
+
+    `about` is the existing policy or role. Raise `CommandError` if neither `about` nor the options
+    provide a name.
+    """
     sent = {
         field: line.get(option)
         for field, option in (("Name", "name"), ("Description", "description"))
@@ -105,7 +109,8 @@ def named(line: Line, kind: str, about: Record) -> Record:
     return sent
 
 
-#: The option that selects a record, for record types with only one such option.
+#: For each record type that only one option can select: that option, and the phrase for the option
+#: in error messages.
 _NEEDED: Final = {
     "auth-method": ("name", "the -name parameter"),
     "binding-rule": ("id", "the -id parameter"),

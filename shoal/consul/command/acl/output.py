@@ -69,7 +69,7 @@ def _identities(record: Record) -> str:
 
 
 def _time(text: str) -> str:
-    """Return a time as Go prints it."""
+    """Convert an RFC 3339 timestamp in UTC to the format that Go prints."""
     return text.replace("T", " ").replace("Z", " +0000 UTC")
 
 
@@ -133,7 +133,7 @@ def describe_rule(rule: Record) -> str:
 
 
 def listed(describe: Describe) -> Describe:
-    """Return a formatter for list items, whose first line contains only the name or ID."""
+    """Wrap `describe` to format a list item: the first field's value, then the rest indented."""
 
     def indent(record: Record) -> str:
         first, *rest = describe(record).split("\n")
@@ -143,7 +143,7 @@ def listed(describe: Describe) -> Describe:
 
 
 def describe_listed(record: Record, describe: Describe) -> str:
-    """Return a policy or a role as an item of a list, below its name.
+    """Format a policy or role as a list item: the name, then the other fields indented.
 
     >>> print(describe_listed({"ID": "1", "Name": "web", "Description": "d"}, describe_role))
     web:

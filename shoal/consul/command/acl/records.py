@@ -22,8 +22,8 @@ from shoal.consul.command.line import Line
 
 Run: TypeAlias = Callable[[Line], int]
 
-#: For each kind: the formatter for one record, the formatter for a list item, and the
-#: separator.
+#: For each record type: the formatter for one record, the formatter for a list item, and the
+#: separator between list items.
 _DESCRIBE: Final[dict[str, tuple[Describe, Describe, str]]] = {
     "auth-method": (describe_method, listed(describe_method), "\n"),
     "binding-rule": (describe_rule, listed(describe_rule), "\n"),
@@ -34,7 +34,7 @@ _DESCRIBE: Final[dict[str, tuple[Describe, Describe, str]]] = {
 
 
 def reader(kind: str) -> Run:
-    """Return the command that shows a record."""
+    """Return the function that runs the `read` subcommand for the record type `kind`."""
 
     def read(line: Line) -> int:
         id_ = "self" if line.has("self") else id_of(line, kind)
@@ -44,7 +44,7 @@ def reader(kind: str) -> Run:
 
 
 def lister(kind: str) -> Run:
-    """Return the command that lists the records."""
+    """Return the function that runs the `list` subcommand for the record type `kind`."""
 
     def list_(line: Line) -> int:
         options = {"authmethod": line.get("method")} if line.get("method") else {}
@@ -55,7 +55,7 @@ def lister(kind: str) -> Run:
 
 
 def deleter(kind: str) -> Run:
-    """Return the command that deletes a record."""
+    """Return the function that runs the `delete` subcommand for the record type `kind`."""
 
     def delete(line: Line) -> int:
         id_ = id_of(line, kind)

@@ -80,7 +80,7 @@ def rules_of_token(line: Line, id_: str, *, is_secret: bool) -> str:
 
     Args:
         line: The command line.
-        id_: The token's ID or secret.
+        id_: The token's accessor ID or secret ID.
         is_secret: Whether `id_` is the secret.
     """
     if is_secret:  # keep the secret out of the path, which may be logged
