@@ -26,8 +26,9 @@ class Cause(IntEnum):
 
 
 # One change of a key: (revision, key, the new record or None for a deletion, the previous record or
-# None, cause, link). The link of a creation is the sequence number of the key's last deletion. The
-# link is -1 if there was no deletion, if the deletion was compacted, and for all other changes.
+# None, cause, link). If the change creates the key, the link is the sequence number of the key's
+# last deletion. The link is -1 if the key was never deleted, if the deletion was compacted, or if
+# the change does not create the key.
 Change: TypeAlias = tuple[int, str, Record | None, Record | None, int, int]
 
 REVISION: Final = 0
@@ -50,7 +51,8 @@ class Event:
         key: The key.
         revision: The index of the command that changed the key.
         entry: The entry after the change; None for a deletion.
-        previous: The entry before the change, if it was requested and the key existed.
+        previous: The entry before the change; None if the key was absent or the watch did not
+            request previous entries.
         cause: The reason for the change.
     """
 

@@ -5,8 +5,8 @@ A command describes only the operation; its index, time and actor are separate a
 program built. The store refuses a field that has the wrong type, is out of range or is too large,
 with the same result on every replica.
 
-Treat commands as immutable. The most frequent ones are not frozen classes, because a plain
-constructor costs a third as much; never assign to their fields.
+Treat commands as immutable, and never assign to their fields. The most frequently used command
+classes are not frozen, because a frozen class takes three times as long to construct.
 
 To add a command, add the following. Tests that iterate over all commands fail if a step is missing.
 
@@ -57,20 +57,20 @@ class Put(Plain):
     """Create a key or replace its value.
 
     A write that changes nothing returns the existing entry, creates no revision and triggers no
-    watch. A write never acquires or releases a lock.
+    watch. `Put` never acquires or releases a lock.
 
     Attributes:
         key: The key.
         value: The new value.
-        flags: Opaque number, 0 to 2**64 - 1, or KEEP.
-        cas: Write only if the key's `mod_revision` equals this; 0 requires the key to be absent.
-        if_version: Write only if the key's `version` equals this; 0 requires the key to be absent.
+        flags: An opaque number to store with the key, 0 to 2**64 - 1, or KEEP.
+        cas: Write only if the key's `mod_revision` equals `cas`; 0 requires the key to be absent.
+        if_version: Write only if the key has this `version`; 0 requires the key to be absent.
         owner: The session that owns the key, None for no owner, or KEEP. The key is deleted when
-            its owner ends.
+            that session ends.
         ttl: Milliseconds after which the key is deleted unless it is written or touched again. None
             means no TTL; KEEP restarts the existing TTL.
-        keep_value: Whether to update only the metadata and keep the value. The command is then
-            refused if the key is absent.
+        keep_value: Whether to update only the metadata and leave the value unchanged. If true, the
+            command is refused when the key is absent.
         force: Create a revision even if nothing changes.
         want_previous: Return the entry that was replaced.
 
@@ -95,17 +95,19 @@ class Create(Plain):
     """Create a key that must not exist yet, or a key with a unique sequence number appended.
 
     Attributes:
-        key: The key; with `sequence`, the part before the number.
+        key: The key. If `sequence` is set, this is the prefix to which the number is appended.
         value: The value.
         flags: Opaque number, 0 to 2**64 - 1.
-        owner: The session that owns the key, or None. The key is deleted when its owner ends.
+        owner: The session that owns the key, or None. The key is deleted when that session ends.
         ttl: Milliseconds after which the key is deleted unless written or touched, or None.
-        sequence: "counter" appends the next value of the directory's counter, which counts the
-            sequential keys created in the key's directory. A new counter starts above the counters
-            of deleted directories. "revision" appends the index of the command as 20 digits.
+        sequence: The kind of number to append to `key`, or None to append no number. "counter"
+            appends the next value of the directory's counter, which counts the sequential keys
+            created in the key's directory. A new counter starts above the counters of deleted
+            directories. "revision" appends the index of the command as 20 digits.
         width: Minimum number of digits of the counter, which is zero-padded; 1 to 20.
 
-    Result: `PutOk` with the final key. Refusals: `Exists`, and the refusals of `Put`.
+    Result: `PutOk` with the full key that was created. Refusals: `Exists`, and the refusals of
+    `Put`.
     """
 
     key: str
@@ -123,10 +125,10 @@ class Delete(Plain):
 
     Attributes:
         key: The key.
-        cas: Delete only if the key's `mod_revision` equals this. The condition is ignored if the
+        cas: Delete only if the key's `mod_revision` equals `cas`. The condition is ignored if the
             key is absent.
-        if_version: Delete only if the key's `version` equals this. The condition is ignored if the
-            key is absent.
+        if_version: Delete only if the key has this `version`. The condition is ignored if the key
+            is absent.
         want_previous: Return the entry that was deleted.
 
     Result: `DeleteOk`. Refusals: `CasMismatch`, `VersionMismatch`, `Denied`, `Malformed`.
@@ -205,7 +207,7 @@ class Unlock(Plain):
         session: The session that holds the lock.
         value: The new value, or KEEP.
         flags: The new flags, or KEEP.
-        delete: Delete the key in the same step.
+        delete: Whether to delete the key atomically with the release of the lock.
 
     Result: `UnlockOk`. Refusals: `NotHeld`, `TooLarge`, `QuotaExceeded`, `Denied`, `Malformed`.
     """
@@ -222,13 +224,14 @@ class Check(Plain):
     """Compare a field of a key with an expected value. Valid only in a transaction.
 
     If the check selects several keys, the comparison must hold for every key. For an absent key or
-    an empty selection, numeric fields are 0 and sessions are "". An absent key has no value, so
-    every comparison of its value fails, even "!=".
+    an empty selection, numeric fields are compared as 0, and the "lock" and "owner" fields as "".
+    An absent key has no value, so every comparison of its value fails, even "!=".
 
     Attributes:
-        key: The key; or use a selection.
-        target: What to compare: "exists" (a bool), "value" (bytes), "create", "mod", "version",
-            "flags" (numbers), "lock" (the session that holds the lock) or "owner" (a session).
+        key: The key to check, or None to check the keys selected by `prefix` or `start` and `end`.
+        target: The field to compare: "exists" (a bool), "value" (bytes), "create", "mod",
+            "version", "flags" (numbers), "lock" (the ID of the session that holds the lock) or
+            "owner" (the ID of the session that owns the key).
         operator: The comparison operator.
         operand: The value to compare with; it must have the type of the target.
         prefix: Select the keys that begin with this string.
@@ -266,8 +269,8 @@ class Get(Plain):
 class Range(Plain):
     """Read the entries of a selection.
 
-    The store selects the keys at the revision, then applies the filters, the sort order and the
-    limits, in that order. Without filters and sorting, it visits only the keys that it returns.
+    The store selects the keys as of `revision`, then applies the filters, the sort order and the
+    limits, in that order. Without filters and sorting, the store visits only the returned keys.
 
     Attributes:
         prefix: Select the keys that begin with this string; or use `start` and `end`.
@@ -278,7 +281,7 @@ class Range(Plain):
         after: Continue after this key, which is the `next` of an earlier result. Valid only when
             sorting by key.
         max_bytes: Maximum total size of keys and values in bytes, or None. The first entry is
-            always returned.
+            returned even if it exceeds this size.
         keys_only: Whether to omit the values.
         sort: The field to sort by. Ties stay in key order.
         descending: Sort in descending order.
@@ -286,9 +289,9 @@ class Range(Plain):
         max_mod_revision: Omit keys last modified after this revision; None for no filter.
         min_create_revision: Omit keys created before this revision; None for no filter.
         max_create_revision: Omit keys created after this revision; None for no filter.
-        include_deleted_since: Also return the keys that were deleted after this revision and are
-            still absent, or None. Combine it with `min_mod_revision` to get everything that changed
-            since a revision.
+        include_deleted_since: A revision, or None. If set, the result also lists the keys that were
+            deleted after this revision and are still absent. Combine this option with
+            `min_mod_revision` to get everything that changed since a revision.
 
     Result: `RangeOk`. Refusals: `Compacted`, `Future`, `Malformed`. Keys that the actor may not
     read are omitted; the result's `filtered` reports this, except to the anonymous actor.
@@ -361,10 +364,11 @@ class Txn(Plain):
     """Run operations atomically: either a whole branch takes effect, or nothing does.
 
     The `when` checks of all nesting levels are evaluated first, against the state before the
-    transaction, and select the branches. The operations then run in order and see each other's
-    effects. If an operation is refused, the whole transaction is rolled back. The remaining
-    operations still run, so that every refusal is returned. Several writes to one key produce at
-    most one change, one version and one event.
+    transaction, and select the branches. The operations then run in order, and each sees the
+    effects of the earlier operations. If an operation is refused, the whole transaction is rolled
+    back. Unless `stop_at_first` is set, the remaining operations run before the rollback, so that
+    every refusal is returned. Several writes to one key produce at most one change, one version and
+    one event.
 
     Attributes:
         when: Checks that choose the branch: `then` if all pass, else `otherwise`.
@@ -457,10 +461,11 @@ class Tick(Plain):
     repeated tick changes nothing.
 
     Attributes:
-        limit: Maximum number of sessions and keys to expire; a session counts as one plus the
-            number of its keys. At least one due session or key always expires. Sessions expire
-            first, and no key expires while a due session does not fit within the limit. The result
-            reports whether more are due.
+        limit: Maximum number of sessions and keys to expire. A session counts as one plus the
+            number of its keys. If any session or key is due, at least one expires, even if that
+            exceeds the limit. Sessions expire first: if a due session does not fit within the
+            limit, this command expires no key by its TTL. `TickOk.more` reports whether more
+            sessions or keys are due.
 
     Result: `TickOk`. Refusals: `Malformed`.
     """
@@ -472,10 +477,10 @@ class Tick(Plain):
 class Rebase(Plain):
     """Continue logical time from its current value, using the clock of a new proposer.
 
-    This must be the first command of a new leader. Without it, a leader whose clock is ahead would
-    expire sessions early, and a leader whose clock is behind would stop logical time. The command
-    requires `now`, but no permission, because every leader has to propose it. Never accept `Rebase`
-    from clients, because they could use it to delay logical time.
+    A new leader must propose `Rebase` as its first command. Otherwise, a leader whose clock is
+    ahead would expire sessions early, and a leader whose clock is behind would stop logical time.
+    The command requires `now`. It requires no permission, because every leader has to propose it.
+    Never accept `Rebase` from clients, because clients could use it to delay logical time.
 
     Result: `RebaseOk`. Refusals: `Malformed`.
     """
@@ -566,7 +571,7 @@ class DropRole(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class SetToken(Plain):
-    """Create or replace a token. Its accessor ID is the `actor` of the commands that use it.
+    """Create or replace a token. Pass the token's accessor ID as `actor` to use its permissions.
 
     Result: `Ok`. Refusals: `Denied`, `TooLarge`, `Malformed`.
     """
@@ -609,7 +614,7 @@ class Unknown(Plain):
     Decoders return this command, so that every replica refuses such an entry in the same way.
 
     Attributes:
-        kind: The apparent kind of the command.
+        kind: The kind of the command, as far as the decoder could determine it.
         reason: The reason why the entry cannot be decoded.
 
     The store always refuses this command with `Unsupported`.

@@ -43,26 +43,28 @@ class Config:
     - the number of keys that one command may select.
 
     Attributes:
-        key_size_max: Maximum size of a new key in UTF-8 bytes; 1 to 65,536, or to 2**22 at feature
-            level 2. Existing keys may be longer, and can still be read, changed and deleted.
-            ZooKeeper and Consul state no limit; etcd limits only the request size.
+        key_size_max: Maximum size of a new key in UTF-8 bytes. The range is 1 to 65,536, or 1 to
+            2**22 at feature level 2. Existing keys may be longer, and can still be read, changed
+            and deleted. ZooKeeper and Consul state no limit; etcd limits only the request size.
         value_size_max: Maximum size of a value in bytes; 0 to 2**30. Consul: 512 KiB, etcd: 1.5
             MiB.
         operations_max: Maximum number of operations and checks in a transaction, nested ones
             included; 1 to 1,000,000. Consul and etcd: 128.
-        depth_max: Maximum nesting depth of transactions; 1 to 32, or to 128 at feature level 2.
-            etcd: 128.
+        depth_max: Maximum nesting depth of transactions. The range is 1 to 32, or 1 to 128 at
+            feature level 2. etcd: 128.
         session_ttl_min: Minimum session TTL in milliseconds; 1 or more. Consul: 10 s, etcd: 2 s
             with its defaults.
-        session_ttl_max: Maximum session TTL in milliseconds; at least the minimum. Consul: 24 h.
+        session_ttl_max: Maximum session TTL in milliseconds; at least `session_ttl_min`. Consul: 24
+            h.
         session_grace: A session expires after this multiple of its TTL without renewal; 1 to 10.
             Consul: 2, etcd: 1.
         session_keys_max: Maximum number of keys that one session may own or lock, which bounds the
             work of ending the session; 1 to 2**30.
         lock_delay_max: Maximum lock delay in milliseconds; 0 or more. Consul: 60 s.
         history_changes: Number of changes kept for historical reads, watches and `changes_since`.
-            The store trims in batches, so it may keep an eighth more, or 1,024 more if that is
-            greater. None keeps all changes until `Compact`, as etcd does.
+            The store trims the history in batches, so the history may exceed this number by one
+            eighth or by 1,024 changes, whichever is greater. None keeps all changes until a
+            `Compact` command, as etcd does.
         history_age: Milliseconds of logical time after which a change may be discarded, even if
             fewer than `history_changes` are kept; None for no age limit. etcd's periodic
             compaction: an hour or more.
@@ -71,12 +73,14 @@ class Config:
         acl: Whether access control is enabled, and whether access is allowed when no rule applies.
         list_needs_right: Whether ranges and lists require the `list` permission on their prefix, in
             addition to the `read` permission on each key. Consul: `enable_key_list_policy`.
-        feature_level: The set of features that replicas may use. Raise it once every replica
-            supports the new level; it cannot be lowered.
+        feature_level: The level that determines which features replicas may use (see
+            `FEATURE_LEVEL`). Raise the level once every replica supports the new level. The level
+            cannot be lowered.
         counted_from: If 0, a revision is the log index of a command. Otherwise revisions are
-            consecutive numbers, as in etcd, and the first is one more than this value (etcd: 1). A
-            store that has already applied commands continues from its applied index instead. This
-            option requires feature level 2, and cannot be changed once it is set.
+            consecutive numbers, as in etcd, and the first revision is `counted_from + 1` (etcd
+            corresponds to `counted_from=1`). A store that has already applied commands continues
+            from its applied index instead. This option requires feature level 2, and cannot be
+            changed once it is set.
         writes_reset_locks: Whether a plain write resets the key's `lock_count` to 0, even while the
             lock is held, as in Consul. Requires feature level 2.
 

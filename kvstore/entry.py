@@ -1,9 +1,9 @@
 """An entry of the store: the internal immutable record, and the public `Entry`.
 
-Records are plain tuples. A tuple of strings, bytes and numbers is created three times as fast as
-the smallest class, and the garbage collector stops tracking it, so a million records cause no
-pause. Code reads their fields by the positions that are named here. An `Entry` is built from a
-record only on request.
+Records are plain tuples. A tuple of strings, bytes and numbers is created three times as fast as an
+instance of the smallest class. The garbage collector also stops tracking such a tuple, so a million
+records cause no collection pause. The constants in this module name the positions of a record's
+fields. An `Entry` is built from a record only on request.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class Entry(NamedTuple):
         lock_session: The session that holds the lock, or "".
         lock_revision: Index of the command that acquired the current lock, or 0. This is the
             fencing token.
-        owner: The session that owns the key, or "". The key is deleted when its owner ends.
+        owner: The session that owns the key, or "". The key is deleted when that session ends.
         ttl: Milliseconds from the last write or touch to the deletion of the key, or None.
         expires: Logical time in milliseconds at which the key expires. None if the key has no TTL,
             and in historical reads.
@@ -98,7 +98,7 @@ def make_entry(record: Record, expires: int | None = None) -> Entry:
 def make_lock_and_ttl(
     lock_count: int, lock_session: str, lock_revision: int, owner: str, ttl: int | None
 ) -> LockAndTtl | None:
-    """Return these fields in record form, or None if all are at their defaults."""
+    """Return the `LockAndTtl` tuple of the arguments, or None if all have default values."""
     lock_and_ttl = (lock_count, lock_session, lock_revision, owner, ttl)
     return None if lock_and_ttl == NO_LOCK_AND_TTL else lock_and_ttl
 
@@ -110,7 +110,7 @@ def ttl_of(record: Record | None) -> int | None:
 
 
 def unlocked(lock_and_ttl: LockAndTtl) -> LockAndTtl | None:
-    """Return the fields of a key after its lock is released."""
+    """Return `lock_and_ttl` with the lock released; None if only default values remain."""
     count, _, _, owner, ttl = lock_and_ttl
     return make_lock_and_ttl(count, "", 0, owner, ttl)
 

@@ -1,4 +1,4 @@
-"""The exceptions of this package. A call that raises one has changed nothing.
+"""The exceptions of this package. A call that raises one of them has changed nothing.
 
 Commands from a log never raise: they return a refusal (`kvstore.refusals`), which is the same on
 every replica. An exception means that the calling program made a mistake, or that a direct read

@@ -1,8 +1,8 @@
 r"""Key order (by code point), prefix ranges and hidden keys.
 
-A server built on a store often has its own state, such as counters, a catalog or tokens, that must
-be replicated with the store. The server can write that state under hidden keys, which begin with
-NUL and are inside a directory, such as "\0catalog/nodes/web-1". Hidden keys support every
+A server built on a store often has internal state, such as counters, a catalog or tokens, that must
+be replicated with the store. The server can write that state under hidden keys. A hidden key begins
+with NUL and must be inside a directory, such as "\0catalog/nodes/web-1". Hidden keys support every
 operation. However, selections, watches, indexes and quotas that cover the whole store (the prefix
 "", or a range that starts at "") exclude hidden keys.
 
@@ -17,8 +17,8 @@ True
 
 - To keep a counter, use the key's `version`: `Put(key, value, force=True)` increments it and
   creates a revision even if the value is unchanged.
-- With access control enabled, an actor needs write permission on `operator`, regardless of its key
-  rules.
+- With access control enabled, an actor needs write permission on the `operator` resource to access
+  hidden keys, regardless of the actor's key rules.
 - Releases that predate hidden keys refuse snapshots that contain them.
 """
 
@@ -33,7 +33,7 @@ VISIBLE: Final = "\x01"
 
 
 def first_of(low: str) -> str:
-    r"""Return the effective start of a selection from `low`; "" excludes the hidden keys.
+    r"""Return the effective start of a selection: `low`, or `VISIBLE` if `low` is "".
 
     >>> first_of(""), first_of("web/")
     ('\x01', 'web/')

@@ -1,7 +1,7 @@
 """Equality, hashing and `repr` for plain values, derived from their fields.
 
-attrs can generate these methods for each class, but for about fifty classes that takes longer than
-the rest of a short command-line run. None of the methods is on a hot path.
+attrs can generate these methods for each class, but generating them for about fifty classes takes
+longer than the rest of a short command-line run. None of the methods is on a hot path.
 """
 
 from __future__ import annotations

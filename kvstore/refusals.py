@@ -15,7 +15,9 @@ from kvstore.plain import Plain
 
 
 class Refusal(Plain):
-    """Base of all refusals. A refusal is false, and every other result is true.
+    """Base of all refusals. A refusal is falsy.
+
+    Every other result is truthy, except a `TxnOk` whose `when` checks failed.
 
     Attributes:
         code: A stable identifier of the kind of refusal.
@@ -331,8 +333,8 @@ class Denied(Refusal):
 
     Attributes:
         operation: The denied operation, such as "put".
-        label: The target: a key, the first key of a range, or a session's node. Empty for an
-            operation on the whole store.
+        label: The target of the operation: a key, the first key of a range, or the node of a
+            session. The label is "" for an operation on the whole store.
         reason: A description of the rule and policy that denied the operation.
     """
 
@@ -351,8 +353,8 @@ class TooManyOperations(Refusal):
 
     Attributes:
         limit: The maximum number, including nested operations and checks.
-        got: The number counted. Counting proceeds level by level and stops once the limit is
-            exceeded.
+        got: The number of operations and checks counted, which may be less than the total. The
+            store counts one nesting level at a time and stops once the limit is exceeded.
     """
 
     code = "too_many_operations"
@@ -397,7 +399,7 @@ class Malformed(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Unsupported(Refusal):
-    """The store does not recognise this command, or is not yet allowed to use it.
+    """The store does not recognise this command, or its feature level does not allow it yet.
 
     Attributes:
         kind: The command's kind.

@@ -97,11 +97,12 @@ class Fencing:
     Attributes:
         key: The key of the lock.
         lock_count: Number of times that the lock has been acquired since its key was created. The
-            count restarts when the key is deleted, so use `revision` to order the holders of such a
-            key.
+            count restarts when the key is deleted, so use `revision` to order the holders if the
+            key can be deleted.
         session: The session that holds the lock.
-        revision: The index of the command that acquired the lock. It increases with every
-            acquisition, however the previous lock ended and even if the key was deleted.
+        revision: The index of the command that acquired the lock. The revision increases with every
+            acquisition, regardless of how the previous lock was released and even if the key was
+            deleted.
     """
 
     key: str
@@ -204,7 +205,7 @@ class RangeOk:
     Attributes:
         records: The records in order. With `keys_only` their values are empty.
         count: The number of keys in the whole selection that the actor may read, at the revision
-            read. Limits and filters do not affect it.
+            read. Limits and filters do not affect the count.
         next: The last key returned, if a limit truncated a result sorted by key; otherwise None.
             Pass it as `after` to continue.
         more: Whether a limit truncated the result.
@@ -212,8 +213,8 @@ class RangeOk:
             selection, and lower than the revision of any later change.
         revision: The revision that was read.
         filtered: Whether keys that the actor may not read were omitted; always false for the
-            anonymous actor. Like Consul's header X-Consul-Results-Filtered-By-ACLs, it reveals that
-            such keys exist.
+            anonymous actor. Like Consul's header X-Consul-Results-Filtered-By-ACLs, this flag
+            reveals that such keys exist.
         deleted: The keys that `include_deleted_since` requested, in order, each with the index of
             its deletion.
         expiries: The keys with a TTL, each with the logical time at which it will be deleted.
@@ -435,7 +436,7 @@ def _events(changes: tuple[Change, ...]) -> tuple[Event, ...]:
 
 @attrs.define
 class Applied:
-    """The outcome of applying one command. Like `ok`, it is false if the command was refused.
+    """The outcome of applying one command. The object is falsy if the command was refused.
 
     Attributes:
         index: The index at which the command was applied.

@@ -124,12 +124,13 @@ class Store:
 
         Args:
             command: The command.
-            index: The command's log index: greater than the last applied index, and at most 2**63 -
-                1. None uses the next index and marks the command as coming from your own program,
-                so a field of the wrong type raises `TypeError` instead of causing a refusal.
+            index: The command's log index, which must be greater than the last applied index and
+                less than 2**63. None uses the next index and marks the command as local rather than
+                read from a log. In a local command, a field of the wrong type raises `TypeError`
+                instead of causing a refusal.
             now: The proposer's time in milliseconds, 0 to 2**62; None leaves logical time
-                unchanged. A TTL counts from logical time, so pass `now` with every command that
-                sets one.
+                unchanged. A TTL starts at the current logical time, so pass `now` with every
+                command that sets a TTL.
             actor: The accessor ID of the token whose permissions apply; None for the anonymous
                 token. Ignored while access control is disabled.
             answer_max: Maximum size of the result in bytes, for programs that send results to
@@ -153,8 +154,8 @@ class Store:
             own = state.applied, state.clock
             index = state.applied + 1
             if now is not None and state.config.history_age is not None:
-                # Raise before advancing the clock: otherwise, changes that age out would be
-                # discarded although the command failed.
+                # Check types before advancing the clock. Otherwise, changes older than
+                # `history_age` would be discarded although the command raised.
                 check_types(command)
         if type(index) is not int or not state.applied < index <= INTEGER_MAX:
             raise _index_error(index, state.applied)
@@ -199,15 +200,15 @@ class Store:
         """Advance the revision past `revision` after restoring this store from an outdated backup.
 
         The original cluster may have issued revisions, fencing tokens and session IDs that this
-        store would issue again. After this call, all new values are greater than `revision`. This
-        method is not a log command. Call it on one copy, and start all replicas from a snapshot of
-        that copy.
+        store would issue again. After this call, all such values derive from revisions greater than
+        `revision`. This method is not a log command. Call the method on one restored store, and
+        start all replicas from a snapshot of that store.
 
         Args:
             revision: A revision greater than any that the original cluster issued.
-            compact: Whether to discard the history. A watch that resumes from an earlier revision
-                is then reported as lost, instead of silently skipping the changes that this copy
-                lacks.
+            compact: Whether to discard the history. If true, a watch that resumes from an earlier
+                revision is reported as lost, instead of silently skipping the changes that the
+                backup lacks.
 
         Raises:
             ValueError: `revision` is not above the newest revision, or is above 2**62.
@@ -406,9 +407,9 @@ class Store:
     def index_of(self, key: str) -> int:
         """Return the index of the last change of a key, deletions included.
 
-        For an absent key whose history was compacted, the index is the floor, or the last change in
-        the key's directory if that is lower. For a key that never existed it is 1, or 0 before the
-        first command. The index never decreases.
+        For an absent key whose history was compacted, the index is the lower of `floor` and the
+        index of the last change in the key's directory. For a key that never existed, the index is
+        1, or 0 before the first command. The index never decreases.
         """
         check_text("key", key)
         return self._state.index_to_wait(self._state.tree.index_of(key))
@@ -416,8 +417,8 @@ class Store:
     def index_below(self, prefix: str) -> int:
         """Return the index of the last change of any key below a prefix, deletions included.
 
-        The index never decreases, and changes to other keys do not affect it. After compaction,
-        this method behaves like `index_of`.
+        The index never decreases, and changes to keys outside the prefix do not affect it. After
+        compaction, this method estimates the index in the same way as `index_of`.
 
         Complexity: O(1) for "" and for prefixes that end with the separator and have at most
         `kvstore.state.directories.LEVELS_MAX` levels; otherwise O(keys below the prefix).
@@ -447,8 +448,8 @@ class Store:
     def revision(self) -> int:
         """The index of the last command that changed a key, 0 before the first.
 
-        If revisions are counted (`Config.counted_from`), this is the last revision number instead;
-        the first is 2 or more.
+        If revisions are consecutive (`Config.counted_from`), this is the latest revision number
+        instead. The first change then has revision 2 or greater.
         """
         return self._state.tree.revision
 
@@ -466,13 +467,14 @@ class Store:
     def next_deadline(self) -> int | None:
         """The logical time at which the next session or key expires, or None.
 
-        After a `Rebase`, logical time differs from the proposer's clock: use `next_tick`.
+        After a `Rebase`, logical time differs from the proposer's clock, so use `next_tick` to
+        schedule a `Tick`.
         """
         return self._state.next_deadline()
 
     @property
     def next_tick(self) -> int | None:
-        """The `now` at which to propose the next `Tick`, on the proposer's clock; or None."""
+        """The `now` at which to propose the next `Tick`; None if no session or key has a TTL."""
         deadline = self._state.next_deadline()
         return None if deadline is None else max(0, deadline - self._state.offset)
 
@@ -576,8 +578,8 @@ class Store:
     def continuation(self, header: Mapping[str, Scalar], since: int | None) -> StoreImporter:
         """Start applying the incremental export of a view to this store.
 
-        The import updates this store in place, and its `finish` returns this store. If a command
-        is applied in the meantime, `finish` raises.
+        The import updates this store in place, and the importer's `finish` returns this store. If a
+        command is applied to this store before `finish` is called, `finish` raises.
 
         Raises:
             ImportRefused: The header is not a view's header, or does not continue from this store.
@@ -591,12 +593,12 @@ class Store:
     # --- internals
 
     def _check_own(self, command: Command, applied: int, clock: int) -> None:
-        """Raise TypeError if the program's own command was refused for a field of the wrong type.
+        """Raise TypeError if a local command (one without an index) has a field of the wrong type.
 
         Args:
             command: The command.
             applied: The previous applied index, which is restored if this method raises.
-            clock: The previous logical time, which is restored in the same case.
+            clock: The previous logical time, which is restored if this method raises.
         """
         state = self._state
         after = state.applied, state.clock

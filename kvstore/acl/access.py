@@ -1,12 +1,12 @@
 """Access control: the replicated policies, roles and tokens, and authorisation based on them.
 
 This module holds the three tables and the permission that each store operation requires. Access is
-decided when a command is applied, using the tables at that point in the log, so a command is
-refused if an earlier entry removed its token. Consul decides before it proposes a command, and
-would allow that command.
+decided when a command is applied, using the tables at that point in the log. A command is therefore
+refused if an earlier log entry removed its token. Consul decides before it proposes a command, so
+Consul may still apply such a command.
 
 An unknown or expired token is denied, regardless of the default policy. Commands without an actor
-use the anonymous token, which has no rules unless you set it.
+use the anonymous token, which has no rules until you replace it with `SetToken`.
 
 Source: Consul agent/consul/acl.go (resolveTokenToIdentityAndAuthorizer); required permissions:
 agent/consul/kvs_endpoint.go, session_endpoint.go.
@@ -61,8 +61,8 @@ class Right:
 
 
 # This maps each permission to the operations that require it. Operations under None are open to
-# every actor. `range`, `count` and `keys` omit what the actor may not read. If
-# `Config.list_needs_right` is set, they also require `list` on the prefix.
+# every actor. `range`, `count` and `keys` omit the keys that the actor may not read. If
+# `Config.list_needs_right` is set, those three operations also require `list` on the prefix.
 _RIGHTS: Final[Mapping[Right | None, str]] = {
     Right("key", Level.READ): "get check watch range count keys",
     Right("key", Level.LIST): "list",
@@ -82,8 +82,8 @@ OPERATIONS: Final[Mapping[str, Right | None]] = MappingProxyType(
     {name: right for right, names in _RIGHTS.items() for name in names.split()}
 )
 
-#: This policy grants all permissions through rules, so other policies can still deny access. In
-#: contrast, a token with `management` cannot be denied anything.
+#: This policy grants all permissions through ordinary rules, so a token's other policies can still
+#: deny access. In contrast, no rule can deny access to a token with `management`.
 MANAGEMENT_POLICY: Final = Policy(
     GLOBAL_MANAGEMENT,
     tuple(
@@ -143,7 +143,7 @@ class Acl:
 
     @property
     def tables(self) -> tuple[Table[Policy], Table[Role], Table[Token]]:
-        """The underlying tables, which a view freezes."""
+        """The underlying tables of policies, roles and tokens, for export by a `View`."""
         return self._policies, self._roles, self._tokens
 
     # --- decisions
@@ -151,9 +151,9 @@ class Acl:
     def resolve(self, secret: str) -> str | None:
         """Return the accessor ID of the token that has this secret, for use as `actor`.
 
-        An empty secret resolves to the anonymous token. None means that no token has this secret.
-        In that case, reject the request, because passing `actor=None` would run it as the anonymous
-        token.
+        An empty secret resolves to the anonymous token. The result is None if no token has this
+        secret. In that case, the caller must reject the request, because passing `actor=None` would
+        run the request as the anonymous token.
         """
         return self._by_secret.get(secret) if secret else ANONYMOUS
 
@@ -270,12 +270,12 @@ class Acl:
             self._by_secret[token.secret] = token.accessor
 
     def drop_policy(self, name: str) -> bool:
-        """Remove a policy, and return whether it was removed. References to it remain."""
+        """Remove a policy; return whether it was removed. Tokens and roles still name it."""
         self._authorizers = {}
         return name != GLOBAL_MANAGEMENT and self._policies.discard(name) is not None
 
     def drop_role(self, name: str) -> bool:
-        """Remove a role, and return whether it existed. References to it remain."""
+        """Remove a role; return whether it existed. Tokens keep their references to the role."""
         self._authorizers = {}
         return self._roles.discard(name) is not None
 

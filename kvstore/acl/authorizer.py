@@ -1,12 +1,13 @@
 """The combined permissions of a set of policies, compiled for fast decisions.
 
 This module defines the precedence of rules. An exact rule overrides any prefix rule. Among prefix
-rules, the longest wins, regardless of its level. Among rules for the same label, the precedence
-from highest to lowest is deny, write, list, read. The order of policies and rules never matters.
-Tokens and their expiry are handled in access.py.
+rules, the rule with the longest matching prefix applies, regardless of its level. Among rules for
+the same label, the precedence from highest to lowest is deny, write, list, read. The order of
+policies and rules does not affect a decision. Tokens and their expiry are handled in access.py.
 
-Rules are stored in a dict by label, together with the prefix lengths in descending order. A
-decision slices the label a few times instead of walking a tree.
+Rules are stored in a dict by label, together with the prefix lengths in descending order. To find a
+rule, the authorizer looks up the label truncated to each of those lengths, instead of walking a
+tree.
 
 Source: Consul acl/policy_authorizer.go, acl/policy_merger.go, acl/static_authorizer.go.
 """
@@ -51,7 +52,7 @@ class Cause(Enum):
 
 @frozen
 class Decision:
-    """An access decision and its reason. It is truthy only if the permission is granted.
+    """An access decision and its reason. A `Decision` is truthy only if access is granted.
 
     Attributes:
         allowed: Whether the permission is granted.
@@ -60,7 +61,8 @@ class Decision:
         needed: The requested level.
         cause: The basis of the decision, such as a rule or the default policy.
         rule: The rule that applied, or None.
-        policy: The name of the rule's policy; for a token's own rule, the token's accessor ID.
+        policy: The name of the rule's policy. For an inline rule of a token, this is the token's
+            accessor ID.
     """
 
     allowed: bool
@@ -107,8 +109,8 @@ class _Table:
         self._prefixes = prefixes
         self._lengths = tuple(sorted({len(label) for label in prefixes}, reverse=True))
         both = [*exact.items(), *prefixes.items()]
-        # For each level, the sorted labels whose rules grant less than that level, so that
-        # bisection can find one in a range.
+        # For each level, the sorted labels whose rules grant less than that level. A binary search
+        # then finds whether a range contains such a label.
         weak = [sorted((i for i in both if i[1][0] < level), key=_first) for level in _LEVELS]
         self._weak = [[label for label, _ in items] for items in weak]
         self._weak_grants = [[grant for _, grant in items] for items in weak]
@@ -128,8 +130,9 @@ class _Table:
     def find_range(self, start: str, end: str | None, level: int) -> _Grant | None:
         """Return the deciding rule for the labels from `start` to `end` (exclusive, or None).
 
-        The result is a rule that covers part of the range and grants less than `level`, if there is
-        one. Otherwise, it is the longest prefix rule that covers the whole range, or None.
+        The result is a rule that covers part of the range and grants less than `level`, if such a
+        rule exists. Otherwise, the result is the longest prefix rule that covers the whole range,
+        or None.
         """
         size = len(start)
         covering = None
@@ -151,7 +154,7 @@ class _Table:
         return covering
 
     def reach(self) -> list[tuple[str, str | None]]:
-        """Return sorted, disjoint ranges outside of which nothing is granted."""
+        """Return sorted, disjoint ranges that contain every label on which a rule grants access."""
         found: list[tuple[str, str | None]] = []
         readable = [(label, prefix_end(label)) for label in self._granting(self._prefixes)]
         # A key has no NUL after its first character, so this is the smallest string above the
@@ -172,8 +175,8 @@ class Authorizer:
 
     Args:
         policies: The policies, in any order.
-        allow: Whether access is granted where no rule applies. Managing access control always
-            requires a rule for `acl`.
+        allow: Whether access is granted where no rule applies. This default does not apply to the
+            `acl` resource, which requires an explicit rule.
         management: Whether all permissions are granted, regardless of the policies.
 
     >>> rules = (Rule("key", "a/", Level.READ, prefix=True), Rule("key", "a/b", Level.WRITE))
@@ -267,9 +270,9 @@ class Authorizer:
     def decide_range(self, start: str, end: str | None, level: Level) -> Decision:
         """Return whether a level is granted on every key of a range, with the reason.
 
-        The longest prefix rule that covers the whole range must grant the level. In addition, no
-        rule within the range may grant less, even a rule for a key that does not exist. Exact rules
-        alone never grant access to a range.
+        The longest prefix rule that covers the whole range must grant the level; if there is no
+        such rule, the default policy must. In addition, no rule within the range may grant less,
+        even a rule for a key that does not exist. Exact rules alone never grant access to a range.
 
         Args:
             start: The first key of the range.

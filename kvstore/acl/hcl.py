@@ -5,11 +5,11 @@ A block may have labels (`key "web/" { ... }`). This module parses syntax only a
 interpret names.
 
 Within a string, everything between `${` and its closing brace is kept unchanged, including quotes
-and newlines, because shells and other programs interpret it. `%{` has no special meaning.
+and newlines, because shells and other programs interpret that text. `%{` has no special meaning.
 
-Deviation: the parser accepts a superset of HashiCorp's syntax. JSON may have comments, and `\/` is
-an escape. However, text after a JSON object and a missing final brace are errors instead of being
-ignored.
+The parser differs from HashiCorp's parser in two ways. This parser also accepts comments in JSON
+and the escape `\/`. It rejects text after a JSON object and a missing final brace, which
+HashiCorp's parser ignores.
 
 Source: github.com/hashicorp/hcl 1.0.0, hcl/{scanner,parser,strconv}, json/parser.
 """
@@ -51,7 +51,8 @@ _ESCAPES: Final = {
     "/": "/",
 }
 
-#: Longer numbers are rejected: no 64-bit number needs more digits, and parsing them is slow.
+#: Maximum length of a number in characters. No 64-bit number is longer, and parsing longer numbers
+#: is slow.
 _DIGITS_MAX: Final = 40
 
 
@@ -132,7 +133,7 @@ class Reader:
     # --- items
 
     def _items(self, depth: int, end: str) -> Iterator[Item]:
-        """Yield the items up to `end`, without consuming it; "" means the end of the text."""
+        """Yield the items before the delimiter `end`, or until the text ends if `end` is ""."""
         while self._offset < len(self._text) and not (end and self._at(end)):
             yield self._member(depth) if self._is_json else self._item(depth)
             self._accept(",")

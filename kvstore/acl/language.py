@@ -1,11 +1,11 @@
 """A parser for access control rules written in HCL or JSON.
 
 The parser reads both generations of the language: the syntax of Consul 1.4 and later, and the
-legacy syntax (2014 to Consul 1.11), in which every rule covers a prefix. Input is limited in size
-and depth, and every error includes its line number.
+legacy syntax (2014 to Consul 1.11). In the legacy syntax, every rule with a label covers a prefix.
+Input is limited in size and depth, and every error includes its line number.
 
-Unlike Consul, this parser rejects unknown names and fields. Consul ignores them, so that a misspelt
-rule silently grants too much or too little.
+Unlike Consul, this parser rejects unknown names and fields. Consul ignores them, so a misspelt rule
+in Consul silently grants too much or too little access.
 
 Source: Consul acl/policy.go (parseCurrent, parseLegacy), acl/policy.go of 0.4.
 """
@@ -36,8 +36,8 @@ def parse_rules(text: str, *, legacy: bool = False) -> tuple[Rule, ...]:
 
     Args:
         text: HCL, or JSON if it begins with a brace; at most `TEXT_LENGTH_MAX` characters.
-        legacy: Whether to use the syntax from before Consul 1.4, in which `key "web/"` covers the
-            prefix and the last of several rules for a label wins.
+        legacy: Whether to use the syntax from before Consul 1.4. In that syntax, `key "web/"` is a
+            prefix rule, and only the last of several rules for a label applies.
 
     Raises:
         RulesError: The text is neither HCL nor JSON, or contains an unknown rule name.
@@ -52,7 +52,7 @@ def parse_rules(text: str, *, legacy: bool = False) -> tuple[Rule, ...]:
     reader = Reader(text, DEPTH_MAX)
     rules = list(_rules(reader, reader.document(), legacy=legacy))
     if legacy:
-        # If a label has several rules, the last one wins, at the position of the first.
+        # Keep only the last rule for each label, at the list position of the label's first rule.
         rules = list({(rule.resource, rule.label): rule for rule in rules}.values())
     return tuple(rules)
 
@@ -83,7 +83,7 @@ def fields(value: Value) -> tuple[Item, ...] | None:
 
 
 def _rules(reader: Reader, items: tuple[Item, ...], *, legacy: bool) -> Iterator[Rule]:
-    """Yield the rules of a document's items, up to `RULES_MAX`."""
+    """Yield the rules of a document's items; raise RulesError if they exceed `RULES_MAX`."""
     known = _LEGACY if legacy else _CURRENT
     count = 0
     for item in items:

@@ -1,8 +1,8 @@
 """Legacy ACLs (2014 to Consul 1.11), in which the ID of an entry is also its secret.
 
 This module converts such an entry to a token of the current model. Each `key "web/"` becomes a
-prefix rule. A `client` entry has its own rules on top of the default policy, and a `management`
-entry has all permissions.
+prefix rule. For a `client` entry, the entry's rules apply, and the default policy applies where no
+rule matches. A `management` entry has all permissions.
 
 Source: Consul agent/consul/acl_endpoint_legacy.go, acl/policy.go parseLegacy,
 agent/structs/acl_legacy.go (Convert).

@@ -1,7 +1,7 @@
 """The parts of access control: levels, rules, policies, roles and tokens, as plain values.
 
-This module defines only their limits and validation. language.py parses rules, and authorizer.py
-combines them.
+This module defines only these values, their limits and their validation. language.py parses rules,
+and authorizer.py combines rules.
 
 Source: Consul 1.4 and later (acl/policy.go, agent/structs/acl.go). Consul's names are kept,
 including resources that a key-value store does not have, so that existing Consul policies can be
@@ -195,7 +195,7 @@ class Role:
     """A named list of policies that tokens can refer to.
 
     Attributes:
-        name: 1 to `NAME_SIZE_MAX` bytes.
+        name: The name that tokens use for the role; 1 to `NAME_SIZE_MAX` bytes.
         policies: Names of policies, at most `LINKS_MAX`.
         description: A human-readable description.
     """
@@ -211,8 +211,8 @@ class Token:
 
     Attributes:
         accessor: The public ID, which commands specify as their actor; 1 to `NAME_SIZE_MAX` bytes.
-        secret: The string with which a client authenticates, or a digest of that string; empty for
-            none. It is part of the store's state and of its snapshots.
+        secret: The string with which a client authenticates, or a digest of that string; "" if the
+            token has no secret. The secret is stored in the store's state and in its snapshots.
         policies: Names of policies, at most `LINKS_MAX`. The name of a policy that does not exist
             has no effect.
         roles: Names of roles, with the same limit and behaviour as `policies`.

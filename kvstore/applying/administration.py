@@ -185,7 +185,7 @@ def configure(state: State, command: Configure) -> ConfigureOk | Refusal:
     if (refusal := _change_fault(old, config)) is not None:
         return refusal
     if config.counted_from and not old.counted_from:
-        # Revisions that were already returned to clients must not be used again.
+        # Start above the applied index, so that no revision already returned to a client is reused.
         config = attrs.evolve(config, counted_from=max(config.counted_from, state.applied))
     if config.separator != old.separator:
         tree = state.tree

@@ -1,8 +1,8 @@
 """Size limits on results, and the replacement for a result that is too large.
 
-A command of a few bytes can request the whole store many times over. A program that sends results
-to clients sets a size limit (`answer_max` of `Store.apply` and `Store.query`), and the store stops
-collecting results at that size.
+A command of a few bytes can request a result that is many times the size of the store. A program
+that sends results to clients should set a size limit (`answer_max` of `Store.apply` and
+`Store.query`). The store stops collecting results at that size.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from kvstore.results import (
 _RECORD_SIZE: Final = 9
 #: The maximum encoded size of a number, or of the header of a string or an array.
 _HEAD_SIZE: Final = 9
-#: The maximum size of a refusal message, excluding the refusal's fields.
+#: The maximum encoded size of a refusal, excluding the refusal's fields.
 _MESSAGE_SIZE: Final = 32
 
 
@@ -49,8 +49,8 @@ _RECORDS: Final[Mapping[type, Callable[[Any], Iterable[Record | None]]]] = {
 def answer_size(result: Result, limit: int) -> int:
     """Return a lower bound on the encoded size of a result, in bytes.
 
-    Counting stops as soon as the size exceeds `limit`. A transaction's result counts as 0 here,
-    because the transaction counts its results while it collects them.
+    Counting stops as soon as the size exceeds `limit`. This function returns 0 for a transaction's
+    result, because a transaction checks the size of its results while it collects them.
     """
     records: Iterable[Record | None]
     if type(result) is PutOk:
@@ -73,8 +73,9 @@ def answer_size(result: Result, limit: int) -> int:
 def within(result: Result, answer_max: int) -> Result:
     """Return a result if it fits into `answer_max` bytes, else `AnswerTooLarge`.
 
-    A refusal is shortened instead, because the client must learn that the command failed. A single
-    refusal is reduced to its code, and a transaction's refusal is reduced to its first errors.
+    An oversized refusal is shortened instead, because the client must learn that the command
+    failed. A single refusal is replaced by a `TooLarge` that names the original code. A `TxnFailed`
+    is truncated to its first errors.
     """
     if not isinstance(result, Refusal):
         fits = answer_size(result, answer_max) <= answer_max

@@ -1,8 +1,9 @@
 """The draft: a transaction's uncommitted writes.
 
-Operations write in place, so that later operations see their effects, and the draft saves each
-key's original record. At the end, either each modified key gets one change, or every key is
-restored. Writing in place is cheaper than working on a copy, because most transactions succeed.
+Operations modify the state in place, so that later operations see their effects, and the draft
+saves each key's original record. A commit records one change for each modified key, and a rollback
+restores every key. Writing in place is cheaper than working on a copy, because most transactions
+succeed.
 """
 
 from __future__ import annotations
@@ -99,7 +100,7 @@ class Draft:
         return self._rearmed.get(record[KEY]) or self.state.expires(record)
 
     def put_sequence(self, directory: str, number: int) -> None:
-        """Set the next number of a directory; 0 removes its counter."""
+        """Set a directory's next sequence number; 0 removes the directory's counter."""
         sequences = self.state.sequences
         self._numbers.setdefault(directory, sequences.table.get(directory, 0))
         sequences.put(directory, number)
@@ -140,17 +141,17 @@ class Draft:
         return sorted(found.items())
 
     def is_now(self, revision: int) -> bool:
-        """Return whether a revision is the current state, including the draft's writes."""
+        """Return whether a read at `revision` sees the current state, including draft writes."""
         if self._before:
             return revision == self.state.index
         return revision >= self.state.tree.revision
 
     def index_to_wait(self, index: int) -> int:
-        """Return the index for a blocking query; the newest one if the draft has any writes."""
+        """Return the index for a blocking query; `State.newest` if the draft has any writes."""
         return self.state.newest if self._before else self.state.index_to_wait(index)
 
     def force(self, key: str) -> None:
-        """Create a revision for a key even if the key ends up unchanged."""
+        """Mark a key so that `commit` records a change even if the key's contents are the same."""
         self._forced[key] = None
 
     # --- commit and rollback
@@ -210,8 +211,9 @@ class Draft:
     def _is_same(self, key: str, before: Record, after: Record) -> bool:
         """Return whether a key has no net change, so that its revision and version can stay.
 
-        If `Config.counted_from` is set, the key always gets a change, because the revision is
-        returned to a client and must not be reused.
+        If `Config.counted_from` is set, the result is always False. The new revision is then
+        returned to a client, so a change must be recorded to prevent that revision from being
+        reused.
         """
         return not (self.state.counted_from or key in self._forced) and (
             before[CREATE_REVISION] == after[CREATE_REVISION]

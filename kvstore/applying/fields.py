@@ -1,7 +1,7 @@
 """Validation of the fields of commands; a refusal names the invalid field.
 
-A log may contain anything, so every replica runs these checks when it applies a command, before any
-other check.
+A log may contain invalid commands, so every replica runs these checks when it applies a command,
+before any other check.
 """
 
 from __future__ import annotations
@@ -16,13 +16,14 @@ from kvstore.refusals import Malformed, Refusal, TooLarge
 #: The first key of a range, and its exclusive end or None.
 Bounds: TypeAlias = tuple[str, str | None]
 
-#: The maximum number of items in a list of keys or names, of bytes in a name, and of pairs in
-#: `meta`.
+#: The maximum number of items in a list of keys or names, the maximum size of a name in bytes, and
+#: the maximum number of pairs in a session's `meta`.
 ITEMS_MAX = 100_000
 NAME_SIZE_MAX = 4096
 META_MAX = 64
 
-# Python raises an error when it converts an integer with thousands of digits to a string.
+# Maximum size in bits of a number that a message quotes. Python raises an error when it converts an
+# integer with thousands of digits to a string.
 _WRITTEN_BITS_MAX = 128
 
 
@@ -50,8 +51,8 @@ def text_fault(field: str, text: object, limit: int) -> Refusal | None:
 def key_fault(key: object, limit: int = KEY_SIZE_LIMIT) -> Refusal | None:
     """Return a refusal unless `key` is a valid key of at most `limit` bytes.
 
-    The configured limit applies only to new keys, so that lowering it does not make existing keys
-    inaccessible.
+    `Config.key_size_max` applies only to new keys (see `new_key_fault`), so that lowering the limit
+    does not make existing keys inaccessible.
     """
     if type(key) is str and key.isascii() and 0 < len(key) <= limit and "\0" not in key:
         return None

@@ -1,8 +1,9 @@
 """Handling of TTLs that a program sets before it has passed any `now` to the store.
 
 A new store's logical time is 0, and such a TTL counts from 0. That is correct for a test whose
-virtual clock starts at 0. With a real clock, the first `Tick` would expire the key immediately.
-Commands that come with a log index are not affected, so replicas stay identical.
+virtual clock starts at 0. With a real clock, the first `Tick` would expire the key immediately, so
+this module warns and restarts the TTL. Commands that come with a log index are not affected, so
+replicas stay identical.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ class FirstTime:
         self._has_warned = False
 
     def check(self, state: State) -> None:
-        """Warn, once, if the program's own command has set a TTL."""
+        """Warn, once, if a local command (one without a log index) has set a TTL."""
         if not self._has_warned and (state.deadlines.table or state.sessions.deadlines.table):
             self._has_warned = True
             warn(
@@ -35,7 +36,7 @@ class FirstTime:
             )
 
     def arrive(self, state: State, command: Command, now: int) -> None:
-        """If `now` is Unix time, restart the TTLs that were set without a time from `now`."""
+        """If `now` is Unix time, make the TTLs that were set without a time count from `now`."""
         if self._has_warned and now >= UNIX_TIME_MIN and type(command) is not Rebase:
             for deadlines in (state.deadlines, state.sessions.deadlines):
                 for name in list(deadlines.table):

@@ -1,8 +1,9 @@
 """Exceptions for a program that passes a field or an argument of the wrong type.
 
-A command from a log gets a refusal instead, because a log may contain anything. A program that
-applies its own command might ignore the result and silently lose a write, so it gets an exception.
-The valid types of a field come from its annotation in `kvstore.commands`.
+A command from a log gets a refusal instead of an exception, because a log may contain invalid
+commands. A local command (one applied without a log index) raises, because the program might ignore
+a refusal and silently lose a write. The valid types of a field come from its annotation in
+`kvstore.commands`.
 """
 
 from __future__ import annotations
@@ -81,7 +82,7 @@ def _types(hint: Any) -> list[type]:
 
 
 def _fits(value: object, hint: Any) -> bool:
-    """Return whether a tuple item, a plain value or a pair, matches its annotation."""
+    """Return whether an item of a tuple field (a single value or a pair) matches `hint`."""
     if type(value) not in _types(hint):
         return False
     kinds = get_args(hint)

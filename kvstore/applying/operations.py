@@ -77,7 +77,7 @@ def put(writer: Writer, command: Put) -> PutOk | Refusal:  # noqa: C901 (one pat
     key, value, flags, force = command.key, command.value, command.flags, command.force
     old = state.tree.records.get(key) if type(key) is str else None
     config = state.config
-    # Most writes cannot be refused, and this test takes less time than the checks below.
+    # Most writes are plainly valid, and this test takes less time than `_put_refused`.
     is_plain = (
         type(value) is bytes
         and len(value) <= config.value_size_max
@@ -200,8 +200,8 @@ def delete_range(writer: Writer, command: DeleteRange) -> DeleteOk | Refusal:
         rest = keys.pop()
     else:
         for directory in state.sequences.covered(*bounds):
-            # Numbers that the directory has used must not be used again, in this directory or
-            # another.
+            # Record the greatest removed counter under `LOST`, so that a recreated directory never
+            # reuses a sequence number.
             writer.put_sequence(
                 LOST, max(state.sequences.next(directory), state.sequences.next(LOST))
             )
@@ -316,7 +316,7 @@ def _write(
     *,
     force: bool = False,
 ) -> tuple[Record, int | None] | Refusal:
-    """Write a key if it changes and no limit is exceeded; return its record and deadline."""
+    """Write a key unless that exceeds a limit; return the key's record and expiry time."""
     before = None if old is None else old[LOCK_AND_TTL]
     changed = (
         force or old is None or value != old[VALUE] or flags != old[FLAGS] or lock_and_ttl != before
@@ -370,7 +370,7 @@ def _rebound(
 def _content(
     state: State, old: Record | None, value: bytes | Keep, flags: int | Keep
 ) -> tuple[bytes, int] | Refusal:
-    """Return the value and flags that a lock's key will have."""
+    """Return the value and flags that a key has after `Lock` or `Unlock`, or a refusal."""
     if value is KEEP:
         value = b"" if old is None else old[VALUE]
     elif (refusal := value_fault(value, state.config)) is not None:
@@ -387,7 +387,7 @@ def _name_fault(command: Create) -> Refusal | None:
     fault = number_fault("width", command.width, 1, 20)
     if fault is not None or command.sequence is None:
         return fault
-    # The length is checked for the whole name, once the number is added.
+    # The caller checks the key's length after the sequence number is appended.
     return first_refusal(
         choice_fault("sequence", command.sequence, ("counter", "revision")),
         text_fault("key", command.key, INTEGER_MAX),
@@ -402,7 +402,7 @@ def _keep_fault(command: Create) -> Refusal | None:
 
 
 def _next_name(state: State, command: Create) -> tuple[str, int] | Refusal:
-    """Return the next unused sequential key and its number, or a refusal if it is denied.
+    """Return the next unused sequential key and its number, or a refusal if access is denied.
 
     Complexity: O(existing keys that are skipped because clients wrote them directly).
     """

@@ -1,8 +1,8 @@
 """Reads of one key, of a selection, and of grouped names, at current or past revisions.
 
 Each read is a function that takes a writer and a command, as in operations.py, and changes nothing.
-If the actor may not read a key, `Get` is refused and selections omit the key. A selection reports
-such omissions, except to the anonymous actor.
+If the actor may not read a key, `Get` is refused and selections omit the key. The result's
+`filtered` flag reports such omissions, except to the anonymous actor.
 
 Source: etcd server/mvcc (order of filters, sorting and limit; counts), Consul
 agent/consul/kvs_endpoint.go (grouping, filtering).
@@ -52,7 +52,7 @@ _NOT_BY_KEY: Final = Malformed("after", "goes on in the order of keys only")
 _BATCH_MIN: Final = 8
 _BATCH_MAX: Final = 512
 
-# Removes the keys that the actor may not read; None if the actor may read all.
+# The authorizer that filters out unreadable keys; None if the actor may read every selected key.
 Filter: TypeAlias = Authorizer | None
 
 
@@ -144,13 +144,13 @@ class _Source:
     """The keys of a selection that are to be read, with their records.
 
     Attributes:
-        bounds: The selection.
-        readable: Removes the keys that the actor may not read, or None.
+        bounds: The first key and the exclusive end of the selection.
+        readable: The authorizer that filters out unreadable keys; None if all keys are readable.
         revision: The revision that is read.
         index: The index for a blocking query on the selection.
-        keys: The keys in order. If no keys are filtered out, this may include keys outside the
-            selection.
-        filtered: Whether keys of the selection were omitted; always false for the anonymous actor.
+        keys: The keys to read from, in order. If no keys are filtered out, this set may also
+            include keys outside the selection.
+        filtered: Whether unreadable keys were omitted; always false for the anonymous actor.
         is_now: Whether the current revision is read, rather than a past one.
     """
 
@@ -303,7 +303,7 @@ def _since_fault(state: State, command: Range) -> Refusal | None:
 
 
 def _readable(state: State, bounds: Bounds) -> Filter | Refusal:
-    """Return a filter for the keys that the actor may read, or a refusal if it is denied."""
+    """Return a filter for the keys that the actor may read, or a refusal if access is denied."""
     authorizer = state.acl.authorizer(state.actor, state.clock)
     if authorizer is None or bounds[0].startswith(HIDDEN):
         return state.denied("range", bounds[0])
@@ -315,7 +315,7 @@ def _readable(state: State, bounds: Bounds) -> Filter | Refusal:
 
 
 def _behind(after: str, low: str, high: str | None, descending: bool) -> Bounds:
-    """Return the part of a range that comes after a key."""
+    """Return the part of a range that follows `after` in the direction of the read."""
     if descending:
         return low, after if high is None else min(high, after)
     # The smallest string above the key, because a key has no NUL after its first character.

@@ -1,8 +1,9 @@
 """The session commands, and the expiry of sessions and keys.
 
 When a session ends, the keys that it owns are deleted, and the keys that it has locked are released
-or deleted, in key order and as one revision. Their lock delays then start. These rules apply
-however the session ends.
+or deleted according to `on_end`. These changes are made in key order and as one revision. The lock
+delay then starts for each locked key. The same rules apply whether the session is closed,
+invalidated or expired.
 
 Source: Consul agent/consul/state/session.go (invalidation), agent/consul/session_ttl.go; etcd
 server/lease/lessor.go (bounded sweeps).
@@ -144,7 +145,8 @@ def _end(state: State, ids: Sequence[str], keys: Sequence[str] = ()) -> CloseOk:
     for key, delay in delays.items():
         until = sessions.delay(key, state.clock) or 0
         sessions.delays.put(key, max(until, min(state.clock + delay, INTEGER_MAX)))
-    # Remove more lock delays than were added, because an expired delay does not trigger a tick.
+    # Remove up to twice as many expired lock delays as were added. Expired delays would otherwise
+    # accumulate, because they do not trigger a tick.
     sessions.forget_delays(state.clock, 2 * len(delays))
     return CloseOk(tuple(ids), released, deleted)
 

@@ -103,8 +103,8 @@ class _Run:
     Attributes:
         draft: The draft that holds the transaction's writes.
         errors: The refusals so far.
-        room: The number of bytes left for the result; if it is negative, the result is not
-            returned.
+        room: The number of bytes left for the result. If `room` becomes negative, the result is
+            replaced by `AnswerTooLarge`.
     """
 
     __slots__ = ("_stop_at_first", "draft", "errors", "room")
@@ -146,8 +146,8 @@ class _Run:
             if kind is tuple:
                 result = self.execute(operation[0], operation[1], (*path, branch, position))
             elif self.room < 0 and kind in (Range, Keys):
-                # The result has no room for this read, but a refusal of the read must still roll
-                # back the transaction.
+                # The result already exceeds `answer_max`, so skip the read. Still check for a
+                # refusal, which must roll back the transaction.
                 refusal = reading.refusal_of(draft.state, operation)
                 result = _NOT_COLLECTED if refusal is None else refusal
             else:
@@ -164,9 +164,9 @@ class _Run:
 def _shape_fault(state: State, command: Txn) -> Refusal:
     """Return the refusal for a transaction that `_room_left` rejects.
 
-    Levels are checked breadth-first, up to the limits. A few transactions that each contain the
-    next several times take little memory, but visiting every occurrence would take exponential
-    time.
+    Levels are checked breadth-first, and the check stops at the configured limits. Without this
+    bound, a transaction that contains the same nested object several times at each level would take
+    little memory but exponential time to visit.
     """
     config = state.config
     limit, levels = config.operations_max, config.depth_max
@@ -192,9 +192,10 @@ def _shape_fault(state: State, command: Txn) -> Refusal:
 
 
 def _room_left(command: Txn, room: int, levels: int) -> int:
-    """Return `room` minus the size of a transaction; negative if the transaction is invalid.
+    """Return `room` minus the number of operations and checks; -1 if `command` is invalid.
 
-    This check does not track positions, which makes it fast. `_shape_fault` builds the refusal.
+    This check is fast because it does not track the positions of operations. `_shape_fault` builds
+    the refusal.
     """
     when, then, otherwise = command.when, command.then, command.otherwise
     if not (

@@ -6,10 +6,10 @@ actor (for commands only), and the fields. Equal commands encode to the same byt
 and decoding check types. The store checks values, and returns a refusal for an invalid one.
 
 Invalid bytes raise `DecodeError` and no other exception, and decoding uses memory in proportion to
-the input size. A log entry is committed even if this release cannot decode it, so `read_command`
-returns `Unknown` instead of raising, and every replica refuses that command. An error message names
-types and numbers of the format, but never quotes a decoded value, because formatting a value could
-fail and differs between versions of Python.
+the input size. A log entry is committed even if this release cannot decode it. `read_command`
+therefore returns `Unknown` instead of raising, and the store refuses that command. An error message
+may name a type, a version or a kind number, but never quotes a decoded field. Formatting a field
+could fail, and the output differs between versions of Python.
 
 Kind numbers and field orders are never reused or changed. A new field is appended with a default,
 and a new command gets a new number. A reader rejects fields and kinds that it does not know.
@@ -93,7 +93,7 @@ def decode_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal
         )
     kind, now, actor = message[1:4]
     # Reject a time for which `Store.apply` would raise. Such an entry would crash every replica,
-    # and would do so again after a restart.
+    # and crash it again after each restart.
     if (now is not None and (type(now) is not int or not 0 <= now <= TIME_MAX)) or (
         actor is not None and type(actor) is not str
     ):

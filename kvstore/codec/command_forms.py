@@ -1,8 +1,8 @@
 """The encoding of commands: their kind numbers and the order of their fields.
 
 This module defines format version 1 of the commands. Numbers are never reused, and fields never
-change position. A new field is appended with a default, and a release that does not know the field
-refuses the command.
+change position. A new field is appended with a default. A release that does not know the field
+refuses any command in which the field has a non-default value.
 """
 
 from __future__ import annotations
@@ -34,7 +34,8 @@ from kvstore.commands import KEEP, Keep, Operation
 from kvstore.config import Config
 from kvstore.errors import DecodeError
 
-# `KEEP` is written as an empty array: no other value of these fields is an array.
+# `KEEP` is encoded as an empty array. This is unambiguous, because no other value of these fields
+# is an array.
 
 
 def _write_keep(_: Keep, __: int) -> tuple[()]:
@@ -114,8 +115,8 @@ _LOCK_FIELDS: Final = [
     _keep("flags", INTEGER, KEEP),
 ]
 
-# The operand has no default. Because 1 equals `True`, an operand of 1 would be omitted and then
-# decoded as `True`.
+# The operand has no default in the encoding. With the default `True`, an operand of 1 would be
+# omitted because 1 equals `True`, and would then be decoded as `True`.
 _CHECK: Final = Form(
     commands.Check,
     [

@@ -1,8 +1,9 @@
 """msgpack encoding and decoding, with resource limits.
 
-This module bounds the cost of a malicious message. Arrays are short and never contain maps or
-extensions. A list of arbitrary length is encoded as a binary string of its concatenated elements,
-so no header can reserve memory for elements that are not present. Values are not interpreted here.
+This module bounds the cost of decoding a malicious message. Arrays are short and never contain maps
+or extensions. A list of arbitrary length is encoded as a binary string of its concatenated
+elements, so no header can reserve memory for elements that are not present. This module does not
+interpret the values.
 """
 
 from __future__ import annotations
@@ -14,8 +15,8 @@ import msgpack
 
 from kvstore.errors import DecodeError
 
-#: Maximum length of an array, which exceeds the number of fields of any value. msgpack limits
-#: nesting to about a thousand levels, so nested arrays together reserve less than a megabyte.
+#: Maximum length of an array. No encoded class has this many fields. msgpack limits nesting to
+#: about a thousand levels, so nested arrays together reserve less than a megabyte.
 ARRAY_LENGTH_MAX: Final = 64
 
 pack: Final[Callable[[object], bytes]] = msgpack.Packer(use_bin_type=True).pack
@@ -72,8 +73,8 @@ def unpack_list(data: bytes) -> list[Any]:
 def unpack_head(data: bytes, count: int) -> list[Any]:
     """Return up to `count` leading values of an array, stopping at the first container.
 
-    The remaining bytes are not read. Limits such as the nesting depth differ between builds of
-    msgpack, and all replicas must return the same values.
+    The remaining bytes are not read. Reading them could fail on only some replicas, because limits
+    such as the nesting depth differ between builds of msgpack.
     """
     if data[:1] == b"\xdc":
         length, values = int.from_bytes(data[1:3], "big"), data[3:]

@@ -1,4 +1,4 @@
-"""The encoding of records: all fields except the last, which is local to each replica."""
+"""The encoding of records. It omits the directory number, which is local to each replica."""
 
 from __future__ import annotations
 

@@ -4,8 +4,8 @@ This module defines `Form`, the field layout of one class. It is independent of 
 and snapshots (`kvstore.snapshots`).
 
 A value is encoded as an array of its fields in a fixed order. Trailing fields that have their
-default values are omitted. This keeps simple commands small, and lets a newer minor version append
-fields while still decoding older messages.
+default values are omitted. Omitting them keeps simple commands small, and lets a newer minor
+version append fields while still decoding older messages.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ Value = TypeVar("Value")
 
 #: Maximum nesting depth of lists: one more than the upper bound of `Config.depth_max`.
 DEPTH_MAX: Final = 129
-#: Maximum number of type combinations that a form caches; a full cache is cleared.
+#: Maximum number of shapes (tuples of field types) that a form caches; a full cache is cleared.
 _SHAPES_MAX: Final = 1024
 
 #: Types that a field can have.
@@ -53,7 +53,8 @@ class Field:
         types: The exact types that may be written; a bool is not accepted as an integer.
         default: The value of an omitted field; a field without a default is required.
         write: A function that converts a value that msgpack cannot encode into one of `wire_types`.
-        read: The inverse of `write`; if it raises `DecodeError`, the whole message is rejected.
+        read: The inverse of `write`. If this function raises `DecodeError`, the whole message is
+            rejected.
         wire_types: The types that are accepted when decoding. The default is `types`.
         plain: The types of values that are written and read without `write` and `read`.
     """
@@ -74,12 +75,13 @@ class Form(Generic[Value]):
     field types costs one dict lookup.
 
     Args:
-        build: The class, or a function that builds a value from positional fields. If it raises
-            `ValueError` or `TypeError`, decoding fails.
+        build: The class, or a function that builds a value from positional fields. If `build`
+            raises `ValueError` or `TypeError`, decoding raises `DecodeError`.
         fields: The fields in encoding order, with required fields first. New fields are always
             appended and have a default.
-        often: The common numbers of fields after trailing defaults are dropped, in ascending order.
-            By default, the number of required fields.
+        often: The field counts that are most common after trailing defaults are dropped, in
+            ascending order. `write` tries these counts first. The default is the number of required
+            fields.
         get: A function that returns all fields of a value. By default, the fields are read as
             attributes.
     """
@@ -108,8 +110,9 @@ class Form(Generic[Value]):
     def known(self, fields: tuple[Any, ...]) -> tuple[Any, ...]:
         """Return the fields, dropping any that a later version has appended.
 
-        The appended fields start after the last known field. Because trailing defaults are omitted,
-        they may also start earlier, at the first value whose type is invalid for its position.
+        The appended fields normally start after the last known field. Because trailing defaults are
+        omitted, the appended fields may also start earlier, at the first value whose type is
+        invalid for its position.
         """
         pairs = enumerate(zip(self._fields, fields, strict=False))
         foreign = (at for at, (field, value) in pairs if type(value) not in field.wire_types)
@@ -254,7 +257,7 @@ def form_list(name: str, form: Form[Any], default: object = REQUIRED) -> Field:
 
 
 def form_field(name: str, form: Form[Any], value_type: type, default: object = REQUIRED) -> Field:
-    """Return a field that is a value of one form, or None if that is its default."""
+    """Return a field that holds a value of `form`. None is allowed if the field is optional."""
     none = () if default is REQUIRED else (NoneType,)
     return Field(name, (value_type, *none), default, form.write, form.read, (tuple, *none))
 

@@ -9,14 +9,17 @@ plain values, and either creates its own store or uses one that you pass.
   call `tick(now)`.
 - Several servers can share one store. Everything that Consul, etcd or ZooKeeper replicates is in
   the store, so dialects on the same store, on its replicas and on restored copies respond
-  identically. Create the store with the dialect's `CONFIG`. `CONFIG` can differ between releases,
-  so a replica that replays a log from its first entry must specify the configuration that the log
-  started with. A snapshot contains its configuration. For ZooKeeper, call `publish` with the result
-  of each command that other code applies. For etcd, call `note_changes` before other code compacts
-  the store, so that watches do not lose unreported changes.
+  identically.
+- Create the store with the dialect's `CONFIG`. `CONFIG` can differ between releases, so a replica
+  that replays a log from its first entry must specify the configuration that the log started with.
+  A snapshot contains its configuration.
+- If code outside the dialect also changes the store, notify the dialect. For ZooKeeper, call
+  `publish` with the result of each such command. For etcd, call `note_changes` before the store is
+  compacted, so that watches do not lose unreported changes.
 
 The tests compare the dialects with real etcd 3.4 and ZooKeeper 3.8 servers on random operations.
-Consul's messages and rules were observed on Consul 1.10. Each subpackage lists its differences. No
-dialect has membership, authentication, alarms or maintenance. All lists are sorted, although the
-real servers return some in hash table order.
+Consul's messages and rules were observed on Consul 1.10. Each subpackage lists its differences from
+the real server. No dialect implements the membership, authentication, alarm or maintenance APIs.
+The dialects return every list sorted, although the real servers return some lists in hash table
+order.
 """

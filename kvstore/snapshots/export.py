@@ -5,8 +5,8 @@ snapshot.py turns the rows into bytes.
 
 A `View` is the state at one index. Creating a view takes microseconds at any store size, and its
 contents stay fixed while writes continue. Entries are read from the history at the view's revision,
-and that history is not freed while the view is open. Rows of the small tables are copied for the
-view before they change.
+and that history is not freed while the view is open. Rows of the small tables (all sections except
+entries, directories and changes) are copied for the view before they change.
 
 `View.batches()` yields the state in the following sections. The rows of each section have a
 canonical order, so two replicas at the same index export the same rows.
@@ -17,24 +17,25 @@ canonical order, so two replicas at the same index export the same rows.
     "deadlines"   (key, expires) of entries with a ttl, by key
     "sessions"    (id, ttl, on_end, lock_delay, bindings, name, meta, create_revision, deadline),
                   by id; ttl and deadline may be None
-    "delays"      (key, until) of lock-delays that have not run out, by key
+    "delays"      (key, until) of lock delays that have not expired, by key
     "sequences"   (directory, next number), by directory
     "directories" (directory, revision of the last change below it), by directory
     "quotas"      (prefix, max_keys, max_bytes), by prefix; limits may be None
-    "policies"    `Policy`, by name, without the built-in one
+    "policies"    `Policy`, by name, without the built-in management policy
     "roles"       `Role`, by name
     "tokens"      `Token`, by accessor
-    "marks"       (clock, sequence): how many changes there were at that logical time, ascending;
-                  only with a `history_age`
+    "marks"       (clock, sequence): the total number of changes at a logical time, ascending;
+                  empty unless `Config.history_age` is set
     "changes"     (revision, key, new, old, cause, link), by sequence, without gaps, from the first
-                  change above the floor; `new` is a row of entries, or None for a deletion; `old`
-                  is such a row if the change replaced an entry whose own change is not in the
-                  section, else its sequence, or None if the key was absent; `link` is the sequence
-                  of the deletion before a creation, or -1
+                  change above the floor. `new` is an "entries" row, or None for a deletion. `old`
+                  is None if the key was absent. Otherwise `old` is the sequence number of the
+                  replaced entry if that entry's change is in this section, and an "entries" row if
+                  it is not. For a creation, `link` is the sequence number of the key's previous
+                  deletion; otherwise `link` is -1.
 
 Rows consist of str, bytes, int, None and tuples (except for policies, roles and tokens).
-`View.header` is a flat dict of str to int, str, bool or None. It contains the names in `HEADER`,
-and the configuration's fields with the prefix "config.".
+`View.header` is a flat dict of str to int, str, bool or None. The header contains the names in
+`HEADER`, and the configuration's fields with the prefix "config.".
 
 An incremental export, `batches(since=index)`, has no entries and no directories, and only the
 changes after `index`; the other sections are complete. `Importer` builds a state from a full
@@ -67,11 +68,11 @@ Scalar: TypeAlias = "int | str | bool | None"
 #: The name of a section, and some of its rows.
 Batch: TypeAlias = "tuple[str, list[Any]]"
 
-#: The number of rows in one batch; a batch takes about a millisecond.
+#: The number of rows in one batch. Producing a batch takes about a millisecond.
 BATCH: Final = 1024
 
-#: Tables up to this size are sorted in one step. With more deadlines than this, the export finds
-#: them by scanning all keys.
+#: Maximum number of key deadlines that the export sorts in one step. If there are more deadlines,
+#: the export finds them by scanning all keys in order.
 SORTED_MAX: Final = 10_000
 
 #: The names in a header, excluding the configuration's fields.
@@ -172,17 +173,19 @@ class View:
     def batches(self, since: int | None = None) -> Iterator[Batch]:
         """Yield pairs of a section name and a batch of its rows, in the order of `SECTIONS`.
 
-        Empty batches split up a long scan, so that no batch takes long to produce.
+        A long scan that finds no rows yields empty batches, so that no batch takes long to produce.
 
         Args:
             since: Yield only the changes that a store at this applied index lacks, or None for a
                 full export.
 
         Raises:
-            CompactedRevision: `since` is below the floor, or `Config.counted_from` is set, in which
-                case an index does not identify the new changes. Use a full export instead.
+            CompactedRevision: `since` is below the floor, or `since` is given while
+                `Config.counted_from` is set. With consecutive revisions, an index does not identify
+                the new changes. Use a full export instead.
             FutureRevision: `since` is above the index of the view.
-            ValueError: The view is closed, now or when a later batch is requested.
+            ValueError: The view is closed. The iterator also raises this error if the view is
+                closed between batches.
         """
         self._check_open()
         floor = self._numbers["floor"]
@@ -193,7 +196,7 @@ class View:
         return self._while_open(self._batches(since))
 
     def entries_hashes(self) -> Iterator[int]:
-        """Yield partial sums of the entries' part of the digest, one for each batch of work.
+        """Yield numbers that sum to the entries' part of the digest, one for each batch of work.
 
         Complexity: O(n) the first time for a store; then O(changes since the last time).
         """
@@ -248,7 +251,7 @@ class View:
     # --- sections
 
     def _keys(self) -> Iterator[list[str]]:
-        """Yield sorted batches of keys, including every key that the view has or had deleted."""
+        """Yield sorted batches that include every key that is live or deleted in the view."""
         keys, deleted_keys = self._tree.keys, self._tree.deleted_keys
         low, more = HIDDEN, True
         while more:

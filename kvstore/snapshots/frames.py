@@ -11,8 +11,9 @@ frame is valid only at its own position. The footer's payload begins with the SH
 before the footer's frame. A reader does not need to seek or to know the total length.
 
 A payload larger than `FRAME_SIZE_MAX` continues in further frames with the same tag, so a corrupt
-length never makes a reader wait for more than `FRAME_SIZE_MAX` bytes. A reader must reject a stream
-with an unknown tag. However, if the tag's highest bit is set, the reader may skip the frame.
+length never makes a reader wait for more than `FRAME_SIZE_MAX` bytes. A reader may skip a frame
+with an unknown tag if the tag's highest bit is set. For any other unknown tag, the reader must
+reject the stream.
 """
 
 from __future__ import annotations
@@ -28,8 +29,8 @@ from kvstore.errors import DecodeError
 MAGIC: Final = b"shoalkv\x01"
 #: Maximum size of a frame's payload before compression, in bytes.
 FRAME_SIZE_MAX: Final = 1 << 18
-#: The maximum compression ratio of a frame. It keeps a reader's memory use proportional to the size
-#: of the stream. The few frames that would exceed the ratio are not compressed.
+#: The maximum compression ratio of a frame. This limit keeps a reader's memory use proportional to
+#: the size of the stream. The few frames that would exceed the ratio are not compressed.
 RATIO_MAX: Final = 64
 FOOTER: Final = 0x7F
 #: The bit that is set in the tags of frames that readers may skip.
@@ -50,8 +51,9 @@ class FrameWriter:
     """Encodes payloads as the frames of one stream.
 
     Args:
-        compress: Whether to compress payloads when that makes them smaller, by a ratio of at most
-            `RATIO_MAX`. The bytes then also depend on the compression library.
+        compress: Whether to compress each payload that compression makes smaller, unless the ratio
+            would exceed `RATIO_MAX`. With compression, the output also depends on the version of
+            zlib.
 
     Attributes:
         size: Bytes written so far.
@@ -107,7 +109,8 @@ class FrameReader:
     """Decodes the payloads of one stream, whose bytes may arrive in pieces of any size.
 
     Attributes:
-        ended: Whether a valid footer was read. Only then are the payloads known to be intact.
+        ended: Whether a valid footer has been read. The payloads are known to be intact only after
+            the footer is verified.
     """
 
     def __init__(self) -> None:
@@ -123,9 +126,9 @@ class FrameReader:
         self._parts: list[bytes] = []
 
     def feed(self, data: bytes) -> Iterator[Frame]:
-        """Yield the payloads that are complete after this piece.
+        """Add `data` to the stream, and yield each completed payload with its tag.
 
-        The last payload is the footer's, without its hash.
+        The last payload of the stream is the footer's payload, without the hash.
 
         Raises:
             DecodeError: The reason is `malformed`, `unsupported`, `too-large`, `damaged` or
@@ -146,7 +149,8 @@ class FrameReader:
         """Check that the stream is complete.
 
         Raises:
-            DecodeError: The stream is `truncated`, or an earlier call to `feed` raised this error.
+            DecodeError: The stream is `truncated`, or an earlier call to `feed` failed. In the
+                latter case, the same error is raised again.
         """
         if self._failed is not None:
             raise self._failed

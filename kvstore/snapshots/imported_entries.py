@@ -1,7 +1,8 @@
 """Validates the entries of an export in bulk, because they dominate the time of a restore.
 
 Rows are checked column by column, which takes one call into C per thousand rows instead of a dozen
-comparisons per row. The checks are the same as in `imported_rows.read_record`, plus key order.
+comparisons per row. The checks are the same as in `imported_rows.read_record`, plus a check of the
+key order.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ _NO_LOCK_AND_TTL: Final = {type(None)}
 _TYPES: Final = ({str}, {bytes}, {int}, {int}, {int}, {int}, None, {int})
 #: Maximum number of rows that are checked together.
 _ROWS_MAX: Final = 4096
-#: If a directory has this many consecutive keys, bisection finds the end of the run faster.
+#: Minimum number of consecutive keys in a directory for which bisection is used to find the end of
+#: the run.
 _RUN: Final = 16
 
 
@@ -39,14 +41,15 @@ class Entries:
         revision_max: The newest revision of the store.
         end: The sequence number after the last change.
         floor: The oldest revision that can be read.
-        first: The sequence of the first change above the floor.
+        first: The sequence number of the first change above the floor.
 
     Attributes:
         records: The records, by key.
         keys: The keys, in order.
         bound: The records with a lock, an owner or a TTL.
-        fresh: The keys whose last change must be above the floor.
-        newest: The newest revision of the entries in each directory, by number.
+        fresh: The keys whose last change is above the floor, and must therefore be in the export's
+            "changes" section.
+        newest: The newest revision of the entries in each directory, by directory number.
     """
 
     def __init__(
@@ -161,7 +164,7 @@ class Entries:
         far = begin + _RUN
         if far < len(keys) and keys[far].startswith(directory):
             # The keys are sorted, so all keys from `begin` to `end` are under the directory. If no
-            # key has more separators than the directory's name, all are directly in it.
+            # key has more separators than the directory's name, none is in a subdirectory.
             bound = prefix_end(directory)
             end = len(keys) if bound is None else bisect_left(keys, bound, far)
             run = "".join(keys[begin:end])

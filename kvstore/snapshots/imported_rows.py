@@ -30,7 +30,7 @@ ChangeRow: TypeAlias = tuple[int, str, Record | None, Record | int | None, int, 
 
 
 def read_header(header: Mapping[str, Scalar]) -> tuple[dict[str, int], Config]:
-    """Return the numbers and the configuration of a header."""
+    """Return a header's values for the names in `HEADER`, and its configuration."""
     if not isinstance(header, Mapping):
         raise TypeError(f"a header must be a mapping, not {type(header).__name__}")
     numbers: dict[str, int] = {}
@@ -132,8 +132,8 @@ def read_change(
         number: Returns the number of a key's directory.
         revision_max: The newest revision of the store.
         end: The sequence number after the last change.
-        records: The imported records by key. Most changes produced one of these records, which is
-            then reused.
+        records: The imported records by key. If the change produced one of these records, that
+            record object is reused.
     """
     if type(row) is not tuple or len(row) != 6:
         raise ImportRefused("a change is not a tuple of six fields")
@@ -188,7 +188,7 @@ def read_session(row: Any) -> tuple[Session, int | None]:
 
 
 def read_pair(row: Any) -> tuple[str, int]:
-    """Return a string and a number."""
+    """Validate and return a row that is a pair of a string and a number."""
     if type(row) is not tuple or len(row) != 2:
         raise ImportRefused("a row is not a pair")
     read_text(row[0], KEY_SIZE_LIMIT)
@@ -197,14 +197,14 @@ def read_pair(row: Any) -> tuple[str, int]:
 
 
 def read_mark(row: Any) -> tuple[int, int]:
-    """Return a logical time and a sequence."""
+    """Validate and return a row of "marks": a logical time and a sequence number."""
     if type(row) is not tuple or len(row) != 2:
         raise ImportRefused("a mark is not a pair")
     return read_number(row[0]), read_number(row[1])
 
 
 def read_quota(row: Any) -> tuple[str, Limits]:
-    """Return a prefix and its limits."""
+    """Validate a row of "quotas", and return its prefix and its limits."""
     if type(row) is not tuple or len(row) != 3 or row[1:] == (None, None):
         raise ImportRefused("a quota is not a prefix with limits")
     prefix, *limits = row
@@ -216,14 +216,14 @@ def read_quota(row: Any) -> tuple[str, Limits]:
 
 
 def read_number(number: Any, low: int = 0, high: int = INTEGER_MAX) -> int:
-    """Return an integer within bounds."""
+    """Return `number` if it is an integer from `low` to `high`; else raise `ImportRefused`."""
     if type(number) is not int or not low <= number <= high:
         raise ImportRefused(f"a number is not {low} to {high}")
     return number
 
 
 def read_text(text: Any, size: int = NAME_SIZE_MAX) -> str:
-    """Return a string of at most `size` bytes."""
+    """Return `text` if it is a string of at most `size` bytes; else raise `ImportRefused`."""
     if (refusal := text_fault("text", text, size)) is not None:
         raise ImportRefused(str(refusal))
     return cast("str", text)

@@ -81,7 +81,7 @@ class _Small:
         self.marks: list[tuple[int, int]] = []
 
     def add(self, section: str, rows: list[Any]) -> None:
-        """Add rows."""
+        """Validate rows, and append them to the list for `section`."""
         if section not in _VALUES:
             rows = list(map(_READERS.get(section, read_pair), rows))
         elif any(type(row) is not _VALUES[section] for row in rows):
@@ -94,7 +94,7 @@ class _Small:
         Args:
             sequence: The total number of changes ever made.
             with_ttl: The keys that have a TTL.
-            parties: The sessions that hold or own keys.
+            parties: The sessions that lock or own keys.
         """
         ids = [session.id for session, _ in self.sessions]
         _check_order("sessions", ids)
@@ -179,7 +179,7 @@ class _Import(ABC):
         self._section = 0
         self._is_finished = False
         self._changes: list[Change] = []
-        # The sequence of the last change of each key.
+        # The sequence number of the last imported change of each key.
         self._tips: dict[str, int] = {}
 
     @abstractmethod
@@ -341,9 +341,9 @@ class Continuation(_Import):
     Args:
         header: The header of the view.
         since: The index after which the exported changes begin.
-        base: The state at index `since`. Do not use the state until `finish` has returned or
-            raised. If `finish` raises, the state is unchanged.
-        entries: The digest of the base's entries, if its store tracks one.
+        base: The state at index `since`. The caller must not use the state until `finish` has
+            returned or raised. If `finish` raises, the state is unchanged.
+        entries: The digest of the entries of `base`, if the store of `base` tracks one.
 
     Raises:
         ImportRefused: The header is not a view's header, or does not continue from the base.
@@ -433,7 +433,7 @@ class Continuation(_Import):
         return old
 
     def _dependencies(self) -> tuple[set[str], set[str]]:
-        """Return the keys that will have a TTL, and the sessions that will hold or own keys."""
+        """Return the keys that will have a TTL, and the sessions that will lock or own keys."""
         base = self._base
         with_ttl = set(base.deadlines.table)
         moves = []

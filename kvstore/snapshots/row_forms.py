@@ -3,8 +3,8 @@
 Most rows are tuples and are encoded directly. Policies, roles and tokens have the same encoding as
 in commands. The lists within a session are packed as separate byte strings.
 
-A later minor version may append fields to a row, and this decoder drops them. Lists within a row,
-and the lock and TTL fields of an entry, are never truncated.
+A later minor version may append fields to a row, and this decoder drops the unknown fields. The
+decoder never drops items from a list within a row, or from an entry's lock and TTL fields.
 """
 
 from __future__ import annotations

@@ -5,16 +5,17 @@ frames.py detects corruption. The stream is:
 
     header frame   pairs of a name and a value, sorted by name
     rows frames    the rows of a section back to back, sections in the order of `SECTIONS`
-    footer frame   pairs of a section and its number of rows, of "bytes" and their number, and of
-                   "digest" and the digest of the whole state
+    footer frame   pairs of a name and a value: each section with its number of rows, "bytes" with
+                   the size of the stream before the footer, and "digest" with the state's digest
 
 Two replicas at the same index write the same bytes. Rows have a canonical order, frame boundaries
 depend only on the sizes of the rows, and nothing depends on the host.
 
 A snapshot is written as a series of byte strings, called pieces, and the store is blocked only
-while one piece is produced. Reading builds a new store, which is returned only if the footer is
-valid. An incremental snapshot updates an existing store in place, and only if the result has the
-source's digest. A store with a different history is rejected and left unchanged.
+while one piece is produced. Reading a full snapshot builds a new store, which is returned only if
+the footer is valid. Reading an incremental snapshot updates an existing store in place, but only if
+the updated store would have the digest of the source store. If the existing store has a different
+history, the snapshot is rejected and the store is left unchanged.
 
 You can write a full snapshot while the store continues to change, or an incremental snapshot with
 only the changes that another store lacks. Both kinds of snapshot are read in pieces of any size:
@@ -122,14 +123,14 @@ class SnapshotWriter:
     until the writer is closed or exhausted.
 
     Args:
-        view: The view to write. The writer closes the view, so each writer needs a new one.
+        view: The view to write. The writer closes the view, so each writer needs a new view.
         since: Write only the changes that a store at this index lacks, or None for a full snapshot.
         compress: Whether to compress; see `FrameWriter`.
 
     Raises:
         TypeError: `view` is not a view, or another argument has the wrong type.
-        ValueError: The view is closed; or, during iteration, the view or the writer was closed
-            before the last piece.
+        ValueError: The view is already closed. Iteration also raises this error if the view or the
+            writer is closed before the last piece.
         Exception: Anything that `view.batches(since)` raises; the view is then closed.
     """
 
@@ -248,14 +249,15 @@ class SnapshotReader(Generic[Restored]):
     """Builds a store from the bytes of a snapshot, which may arrive in pieces of any size.
 
     Args:
-        make: A function that starts the import, such as `Store.importer`. It receives the
-            snapshot's header and `since`, which is the base index of an incremental snapshot, or
-            None.
+        make: A function that starts the import, such as `Store.importer`. The function receives the
+            snapshot's header and `since`. `since` is the base index of an incremental snapshot, or
+            None for a full snapshot.
         verify: Whether to compute the digest of the restored store, and to reject the store if the
-            snapshot's digest differs. Verification makes a restore about 50% slower. Corruption is
-            always detected; this option also checks that intact bytes produced the right store. The
-            check is skipped if the snapshot has no `digest`, or has a later minor version, whose
-            rows may have more fields. An incremental snapshot is always verified.
+            snapshot's digest differs. Verification makes a restore about 50% slower. Checksums
+            detect corruption regardless of this option; verification also checks that intact bytes
+            produced the right store. An incremental snapshot is verified even if `verify` is false.
+            No snapshot is verified if it has no digest, or has a later minor version, whose rows
+            may have more fields.
 
     Raises:
         DecodeError: The bytes are corrupt or are not a snapshot. After the first such error, every
@@ -289,8 +291,9 @@ class SnapshotReader(Generic[Restored]):
     def digest(self) -> int | None:
         """The digest of the source state, as returned by `Store.digest`.
 
-        The value is None until the footer has been read. It is also None for snapshots without a
-        digest: snapshots of minor version 0, and incremental snapshots written by Shoal 0.1.
+        The value is None until the footer has been read. The value is also None for snapshots
+        without a digest: snapshots of minor version 0, and incremental snapshots written by Shoal
+        0.1.
         """
         return self._digest
 

@@ -12,8 +12,9 @@ from kvstore.state.tables import Table
 class Deadlines:
     """A set of names, ordered by deadline.
 
-    The heap holds valid pairs, which match the table, and stale pairs. The heap is rebuilt when
-    more than half of its pairs are stale, so a renewal costs O(log n) and memory use is bounded.
+    Each (deadline, name) pair in the heap is either valid, if it matches `table`, or stale. The
+    heap is rebuilt when more than half of its pairs are stale, so a renewal costs O(log n) and
+    memory use is bounded.
 
     Attributes:
         table: The deadline of each name, in logical milliseconds.

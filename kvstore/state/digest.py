@@ -1,8 +1,8 @@
 """A digest of the state. Replicas with different digests at the same index have diverged.
 
 The digest is the sum, modulo 2**64, of the hashes of the export's header and of each row. The order
-of rows does not matter, so the entries' part is updated incrementally with each change. The history
-is excluded, but the header records how much of it is kept.
+of rows does not matter, so the sum for the entries is updated incrementally with each change. The
+history is excluded, but the header records how much history is retained.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ def header_hash(header: Mapping[str, object]) -> int:
 
 
 def total(*parts: int) -> int:
-    """Return the digest that consists of these parts."""
+    """Return the digest of a state: the sum of its partial hashes, modulo 2**64."""
     return sum(parts) & _MASK
 
 
@@ -63,8 +63,8 @@ class EntriesDigest:
 
     def __init__(self) -> None:
         self._sum = 0
-        # The sum includes all changes before this sequence number. The value is None until `value`
-        # is first called.
+        # The sum includes all changes before this sequence number. None means that the sum has not
+        # been computed yet.
         self._sequence: int | None = None
 
     def value(self, tree: Tree) -> int:

@@ -1,15 +1,15 @@
 """The prefix index: the revision of the last change below each directory.
 
-A directory is the part of a key up to and including a separator. Every change to a key, including a
-deletion, updates the index of all its ancestor directories. The index of a directory never
-decreases, and changes for no other reason. The root, "", is not stored, because its index is the
-store's revision.
+A directory is the part of a key up to and including a separator. The index of a directory is the
+revision of the last change below it. Every change to a key, including a deletion, updates the index
+of all the key's ancestor directories. The index of a directory never decreases, and changes for no
+other reason. The root, "", is not stored, because its index is the store's revision.
 
 Each directory has a number, and each record stores its directory's number. An update therefore
 walks up the tree without slicing or hashing strings. The numbers are local to the replica.
 
 Only the first `LEVELS_MAX` levels of a key are indexed, so that a key made only of separators does
-not cost quadratic space. Deeper prefixes are served by scanning their keys.
+not cost quadratic space. The index of a deeper prefix is computed by scanning its keys.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ class Directories:
         return len(self._numbers)
 
     def index(self, name: str) -> int | None:
-        """Return the revision of the last change under a directory, or None if it is unknown."""
+        """Return the revision of the last change under a directory; None if it is not indexed."""
         number = self._numbers.get(name)
         return None if number is None else self.revisions[number]
 
@@ -133,14 +133,14 @@ class Directories:
             number = parents[number]
 
     def assign(self, name: str, revision: int) -> None:
-        """Set the revision of one directory only. An export has separate rows for ancestors."""
+        """Set the revision of one directory, without updating the directory's ancestors."""
         self.revisions[self.number(name)] = revision
 
     def release(self, name: str, floor: int) -> bool:
         """Remove a directory without keys, if its last change is not above `floor`.
 
         Returns:
-            Whether the directory was removed, in which case its parent may be empty too.
+            Whether the directory was removed. If so, the parent directory may be empty too.
         """
         number = self._numbers.get(name)
         if number is None or self._children[number] or self.revisions[number] > floor:
@@ -153,7 +153,10 @@ class Directories:
         return True
 
     def fits(self, changes: Iterable[tuple[int, int]]) -> bool:
-        """Return whether the directories match `changes`, with revisions at least as new.
+        """Return whether the directories are consistent with `changes`.
+
+        Every directory must contain a change, directly or in a subdirectory. The revision of a
+        directory must be at least that of each of its changes and subdirectories.
 
         Args:
             changes: Pairs of a directory number and the revision of a change in that directory.

@@ -4,9 +4,9 @@ Historical reads, watches, `changes_since`, previous values and open views all r
 record holds the sequence number of its change, and a change holds the previous record, so a key's
 history is found by walking back from its current record.
 
-The floor is the oldest revision that can be read. It is part of the state, and is raised by the
-configured limits and by `Compact`. Changes below the floor are freed later, in batches, once no
-view needs them. Freeing is local and affects no result.
+The floor is the oldest revision that can be read. The floor is part of the replicated state, and is
+raised by the configured limits and by `Compact`. Changes at or below the floor are freed later, in
+batches, once no view needs them. Freeing is local to a replica and affects no result.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from typing import Final, cast
 from kvstore.change import LINK, NO_LINK, OLD, REVISION, Change
 from kvstore.entry import MOD_REVISION, SEQUENCE, Record
 
-#: The maximum number of changes that one command frees, and the minimum number that are trimmed
-#: together from a limited history.
+#: The maximum number of changes that one command frees. This is also the minimum number of changes
+#: by which the history must exceed its limit before it is trimmed.
 FREED_MAX: Final = 1024
 
 #: The number of time marks (see `History.marks`) per `Config.history_age`. A change is discarded at
@@ -45,7 +45,7 @@ class History:
         floor_sequence: The sequence number of the first change above the floor.
         freed: The sequence number below which changes are freed. Invariant: base <= freed <=
             floor_sequence <= sequence.
-        trim_at: The sequence number from which `State.trim_history` has work to do.
+        trim_at: The value of `sequence` at which `State.trim_history` must next be called.
         marks: Ascending (clock, sequence) pairs, which record the total number of changes at a
             logical time.
         pins: For each open view, the sequence number of the first change that the view needs.
@@ -78,7 +78,7 @@ class History:
         return change
 
     def since(self, sequence: int) -> list[Change]:
-        """Return the k changes from a sequence number on, in O(k). They must not be freed yet."""
+        """Return all changes from `sequence` on, in O(changes). None of them may be freed yet."""
         return cast("list[Change]", self.changes[sequence - self.base :])
 
     def first_after(self, revision: int) -> int:
@@ -94,12 +94,12 @@ class History:
         return self.trace(record, link, revision)[0]
 
     def trace(self, record: Record | None, link: int, revision: int) -> tuple[Record | None, int]:
-        """Return a key's record at a readable revision, or its last deletion up to then.
+        """Return a key's record at a readable revision, or the position of its last deletion.
 
         Args:
             record: The key's current record, None if it is absent.
             link: The sequence number of the key's deletion if the key is absent, or -1.
-            revision: The revision to go back to.
+            revision: The revision at which to read the key.
 
         Returns:
             `(record, -1)` if the key existed at the revision. Otherwise `(None, sequence)`, with
@@ -132,7 +132,7 @@ class History:
         self.schedule_trim()
 
     def raise_floor(self, revision: int) -> int:
-        """Discard the changes up to a revision, and return their number."""
+        """Discard the changes up to and including `revision`; return how many were discarded."""
         before = self.floor_sequence
         self.floor = revision
         self.floor_sequence = self.first_after(revision)
@@ -174,7 +174,7 @@ class History:
         return min(self.floor_sequence, *self.pins) if self.pins else self.floor_sequence
 
     def pin(self) -> int:
-        """Retain the changes above the current floor until `unpin` is called; return the pin."""
+        """Retain the changes above the current floor; return the value to pass to `unpin`."""
         self.pins.append(self.floor_sequence)
         self.schedule_trim()
         return self.floor_sequence

@@ -11,7 +11,7 @@ from kvstore.keys import VISIBLE
 
 
 class OrderedKeys:
-    """A sorted set of strings. An added key must be absent, and a removed key must be present.
+    """A sorted set of strings. Callers must add only absent keys and remove only present keys.
 
     Each call takes O(log n), plus the time for the keys that it returns.
 

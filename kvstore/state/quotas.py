@@ -72,12 +72,12 @@ class Quotas:
                 yield key[:length]
 
     def exceeded(self, moves: Iterable[tuple[str, int, int]]) -> QuotaExceeded | None:
-        """Return the quota that some changes would exceed, or None.
+        """Return the refusal for the first quota that `moves` would exceed, or None.
 
         Changes that shrink a subtree are always allowed, even if the subtree is over its quota.
 
         Args:
-            moves: Triples of a key and the number of keys and bytes that its change adds.
+            moves: For each change, the key and the numbers of keys and bytes that the change adds.
         """
         sums: dict[str, tuple[int, int]] = {}
         for key, keys, size in moves:

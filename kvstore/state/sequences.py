@@ -1,10 +1,11 @@
 """Sequence counters: the numbers that each directory has issued to sequential keys.
 
-A counter counts issued numbers, not existing keys, so a name is never issued twice. ZooKeeper
-instead counts every child, in 32 bits.
+A counter counts issued numbers, not existing keys, so a name is never issued twice. For comparison,
+ZooKeeper uses a 32-bit counter that counts every created child, sequential or not.
 
-Deleting a whole directory also removes its counter, so that counters do not accumulate. The store
-records the greatest removed counter, and a directory without a counter starts from that value.
+A `DeleteRange` that covers a whole directory also removes the directory's counter, so that counters
+do not accumulate. The store records the greatest removed counter, and a directory without a counter
+starts from that value.
 """
 
 from __future__ import annotations
@@ -32,11 +33,11 @@ class Sequences:
         self._names = OrderedKeys()
 
     def next(self, directory: str) -> int:
-        """Return the next number of a directory."""
+        """Return a directory's next sequence number."""
         return self.table.get(directory) or self.table.get(LOST, 0)
 
     def put(self, directory: str, number: int) -> None:
-        """Set the next number of a directory; 0 removes its counter."""
+        """Set a directory's next sequence number; 0 removes the directory's counter."""
         is_listed = directory not in {"", LOST}
         if not number:
             if self.table.discard(directory) is not None and is_listed:
@@ -47,7 +48,7 @@ class Sequences:
         self.table.assign(directory, number)
 
     def covered(self, low: str, high: str | None) -> list[str]:
-        """Return the directories that lie entirely within a range, in order."""
+        """Return the directories with a counter that lie entirely within a range, in order."""
         root = [""] if low == "" and high is None and "" in self.table else []
         return root + [name for name in self._names.between(low, high) if _ends_by(name, high)]
 

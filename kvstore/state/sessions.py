@@ -1,8 +1,8 @@
 """Sessions, which hold locks and own keys until they end.
 
 This module holds the sessions by ID, with their bindings, keys and deadlines, and the lock delays
-that remain after they end. All times are logical: they come from the log, and so survive a leader
-change, a restart and a snapshot.
+that remain after sessions end. All times are logical times, which come from the log. Deadlines
+therefore survive a leader change, a restart and a snapshot.
 
 Source: Consul agent/consul/state/session.go, with deadlines and delays made part of the state.
 """
@@ -30,7 +30,8 @@ class Session:
         on_end: The action to take on the session's locked keys when the session ends.
         lock_delay: Milliseconds for which the session's locks cannot be acquired after the session
             ends.
-        bindings: Names whose invalidation ends the session.
+        bindings: Names of resources that the session depends on. An `Invalidate` of any of these
+            names ends the session.
         name: A human-readable name.
         meta: Opaque pairs of strings.
         create_revision: The index of the command that opened the session.
@@ -76,10 +77,10 @@ class Sessions:
         self._bound: dict[str, dict[str, None]] = {}
 
     def lasts(self, id_: str, now: int) -> bool:
-        """Return whether a session may lock or own further keys.
+        """Return whether a session exists and is not past its deadline, so it may acquire keys.
 
-        A session that is past its deadline exists until the next `Tick`, which would immediately
-        release or delete any new keys.
+        A session that is past its deadline exists until the next `Tick`. Such a session must not
+        lock or own new keys, because that `Tick` would immediately release or delete them.
         """
         deadline = self.deadlines.table.get(id_)
         return id_ in self.table if deadline is None else deadline > now
@@ -91,7 +92,7 @@ class Sessions:
             self._bound.setdefault(binding, {})[session.id] = None
 
     def remove(self, session: Session) -> None:
-        """Remove a session on which no key depends any more."""
+        """Remove a session. The session must no longer lock or own any key."""
         assert session.id not in self._keys, session.id
         self.table.discard(session.id)
         self.deadlines.disarm(session.id)
@@ -107,22 +108,22 @@ class Sessions:
                 self.deadlines.put(session.id, deadline)
 
     def parties(self) -> set[str]:
-        """Return the sessions that hold or own keys."""
+        """Return the sessions that lock or own keys."""
         return set(self._keys)
 
     def keys(self, session: str) -> list[str]:
-        """Return the keys that a session holds or owns, in order."""
+        """Return the keys that a session locks or owns, in order."""
         return sorted(self._keys.get(session, ()))
 
     def key_count(self, session: str) -> int:
-        """Return how many keys a session holds or owns."""
+        """Return how many keys a session locks or owns."""
         return len(self._keys.get(session, ()))
 
     def gains(self, moves: Iterable[tuple[LockAndTtl | None, LockAndTtl | None]]) -> dict[str, int]:
         """Return the net change in the number of keys of each session.
 
         Args:
-            moves: The lock and TTL of each key, before and after.
+            moves: For each changed key, its lock and TTL fields before and after the change.
         """
         gains: dict[str, int] = {}
         for old, new in moves:
@@ -138,7 +139,7 @@ class Sessions:
         return sorted(found)
 
     def bind(self, key: str, old: LockAndTtl | None, new: LockAndTtl | None) -> None:
-        """Record which sessions hold or own a key now."""
+        """Update the sessions' key sets after a key's lock and TTL change from `old` to `new`."""
         for session in _parties(old):
             drop(self._keys, session, key)
         for session in _parties(new):
@@ -156,7 +157,7 @@ class Sessions:
 
 
 def _parties(lock_and_ttl: LockAndTtl | None) -> tuple[str, ...]:
-    """Return the sessions that hold or own a key, each once."""
+    """Return the sessions that lock or own a key, each once."""
     if lock_and_ttl is None:
         return ()
     holder, owner = lock_and_ttl[LOCK_SESSION], lock_and_ttl[OWNER]

@@ -37,7 +37,7 @@ class State:
         config: The configuration.
         tree: Keys, history and prefix index.
         applied: The index of the command last applied, or being applied.
-        index: The revision assigned to the changes of the current or last command. It equals
+        index: The revision assigned to the changes of the current or last command. The value equals
             `applied` unless `Config.counted_from` is set.
         counted_from: A copy of `Config.counted_from`, which is 0 unless revisions are consecutive.
         clock: Logical time in milliseconds.
@@ -76,7 +76,7 @@ class State:
 
     @property
     def state(self) -> State:
-        """This object itself, because commands outside a transaction write to it directly."""
+        """This object. `Draft` has the same attribute, so operations can use either writer."""
         return self
 
     # --- changes by single commands; the parameter name `bonds` is kept for compatibility
@@ -84,7 +84,7 @@ class State:
     def update(
         self, old: Record, value: bytes, flags: int, bonds: LockAndTtl | None, cause: int
     ) -> Record:
-        """Replace a key's contents, and return its new record; `bonds` are its lock and TTL."""
+        """Replace a key's contents and return its record; `bonds` is the new `LockAndTtl`."""
         new = self.tree.update(self.index, old, value, flags, bonds, cause)
         if self.limited or bonds is not old[LOCK_AND_TTL]:
             self.follow(old[KEY], old, new)
@@ -93,7 +93,7 @@ class State:
     def create(
         self, key: str, value: bytes, flags: int, bonds: LockAndTtl | None, cause: int
     ) -> Record:
-        """Add a key that is absent, and return its record; `bonds` are its lock and TTL."""
+        """Add a key that is absent and return its record; `bonds` is the key's `LockAndTtl`."""
         new = self.tree.create(self.index, key, value, flags, bonds, cause)
         if self.limited or bonds is not None:
             self.follow(key, None, new)
@@ -121,7 +121,7 @@ class State:
         return self.deadlines.arm(key, self.clock, ttl)
 
     def put_sequence(self, directory: str, number: int) -> None:
-        """Set the next number of a directory; 0 removes its counter."""
+        """Set a directory's next sequence number; 0 removes the directory's counter."""
         self.sequences.put(directory, number)
 
     def over_limit(self, moves: Sequence[Move]) -> Refusal | None:
@@ -143,7 +143,7 @@ class State:
     # --- the rest of the `Writer` interface
 
     def force(self, key: str) -> None:
-        """Do nothing, because a command outside a transaction always writes its change."""
+        """Do nothing, because `State.update`, unlike a `Draft`, always records a change."""
 
     def past(self, key: str, revision: int) -> Record | None:
         """Return the record of a key at a revision."""
@@ -180,7 +180,7 @@ class State:
         if not self.guarded:
             return None
         if label.startswith(HIDDEN):
-            # Key rules do not cover hidden keys, which require the `configure` permission.
+            # Key rules do not cover hidden keys, which require the same permission as `Configure`.
             operation, label = "configure", ""
         right = OPERATIONS[operation]
         assert right is not None, operation
@@ -225,7 +225,7 @@ class State:
     # --- commands and revisions
 
     def begin(self, index: int, now: int | None, actor: str | None, answer_max: int | None) -> None:
-        """Begin a command."""
+        """Store the index, time, actor and result size limit of the command about to be applied."""
         self.applied = self.index = index
         self.now = now
         self.actor = actor
@@ -243,7 +243,7 @@ class State:
         return last if last > first else first  # noqa: FURB136 (`max` takes three times as long)
 
     def next_revision(self) -> None:
-        """Give the next change a new revision, if revisions are counted."""
+        """Start the next consecutive revision. Call this only if `Config.counted_from` is set."""
         self.index = self.newest + 1
 
     # --- time

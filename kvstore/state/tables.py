@@ -3,7 +3,8 @@
 Small parts of the state are held in such tables. Opening a view copies nothing. While a view is
 open, the first write to a row saves the old row for the view.
 
-`drop` is a helper for groups: nested dicts that are removed when they become empty.
+The function `drop` is a helper for dicts of groups, in which each group is an inner dict that is
+removed when it becomes empty.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ class Frozen(Generic[ValueT]):
 
 
 class Table(dict[str, ValueT], Generic[ValueT]):
-    """A dict that can be frozen. It must be modified only through `assign` and `discard`.
+    """A dict with point-in-time views. Modify it only through `assign` and `discard`.
 
     >>> table = Table({"a": 1})
     >>> frozen = table.freeze()

@@ -5,8 +5,8 @@ the history. Every change to a key is appended to the history and updates the in
 directories. The tree contains no command logic, and is independent of sessions, quotas and
 permissions.
 
-A dict serves point reads, and a separate sorted list holds the live keys. This was the fastest
-structure measured, because only creations and deletions touch the order.
+A dict serves point reads, and a separate sorted list holds the live keys. This structure was the
+fastest of those measured, because only creations and deletions update the sorted list.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ class Records(dict[str, Record]):
     """Records by key: a dict that the garbage collector always tracks.
 
     The collector stops tracking a plain dict of atomic values. At the next write, the collector
-    resumes tracking and treats the dict as new. It then visits a million entries in the middle of a
-    command, which takes 20 ms.
+    resumes tracking and puts the dict in the youngest generation. The next collection then visits
+    every entry in the middle of a command, which takes 20 ms for a million entries.
     """
 
     __slots__ = ()
@@ -133,7 +133,7 @@ class Tree:
     def commit(
         self, index: int, key: str, new: Record | None, old: Record | None, cause: int
     ) -> None:
-        """Record a transaction's net change to a key; `keys` is already up to date."""
+        """Record a transaction's net change to a key. The caller must have updated `keys`."""
         history = self.history
         sequence = history.sequence
         history.sequence = sequence + 1
@@ -208,8 +208,8 @@ class Tree:
     def index_of(self, key: str) -> int:
         """Return the index of the last change of a key, according to the retained history.
 
-        For an absent key whose history was compacted, the index is the floor, or the last change in
-        its directory if that is lower.
+        For an absent key whose history was compacted, the index is the lower of the floor and the
+        index of the key's directory.
         """
         record = self.records.get(key)
         if record is not None:
@@ -222,9 +222,9 @@ class Tree:
     def index_below(self, name: str) -> int:
         """Return the index of the last change below an indexed directory, "" for the whole tree.
 
-        For an empty directory whose history was compacted, the index is the floor, or the last
-        change in the parent directory if that is lower. The index never decreases, and only changes
-        below the directory raise it.
+        For an empty directory whose history was compacted, the index is the lower of the floor and
+        the index of the parent directory. The index never decreases. While the directory has keys,
+        only changes below the directory raise its index.
         """
         floor = self.history.floor
         index = self.directories.index(name)
@@ -243,9 +243,9 @@ class Tree:
     def visible_revision(self) -> int:
         """Return the index of the last change of a key that is not hidden.
 
-        If the retained history has only hidden keys, return the history's floor. If the history is
-        empty, return the index of the last change of any key. Complexity: O(later changes to hidden
-        keys).
+        If the history above the floor has only changes to hidden keys, the result is the floor. If
+        the history is empty, the result is the index of the last change of any key. Complexity:
+        O(later changes to hidden keys).
         """
         history = self.history
         for sequence in range(history.sequence - 1, history.floor_sequence - 1, -1):

@@ -2,16 +2,18 @@
 
 Record the clients' requests and responses with `Recorder`, or read them from a Jepsen log, and
 `check` them against a sequential model. A history is illegal if it is not linearizable. The report
-then shows the shortest window (time interval) that contains a violation, and `picture` renders the
-report as an HTML page.
+on an illegal history shows the shortest window (time interval) that contains a violation. `picture`
+renders a report as an HTML page.
 
-- An operation for which `returned` is never called may take effect at any later time, or never.
+- If `Recorder.returned` is never called for an operation, the operation may take effect at any time
+  after its call, or never.
 - The models are `Registers`, `Queues`, `Sets` and `Locks`, or your own `Model`. Each key is checked
   separately, so specify the key in each request if the system has keys.
-- The check stops at the first violation, unless you pass `find_all=True`. It also stops after
-  `steps` model steps, and the verdict is then undecided. A report is true only if the history is
-  linearizable, so `assert check(...)` works.
-- A history with no output to compare raises `ValueError` unless you pass `allow_empty=True`.
+- The check stops at the first violation, unless you pass `find_all=True`. The check also stops
+  after `steps` model steps, and the verdict is then undecided. A report is truthy only if the
+  history is linearizable, so `assert check(...)` works.
+- `check` raises `ValueError` if the history has no output to compare with the model, unless you
+  pass `allow_empty=True`.
 
 >>> recorder = Recorder()
 >>> write = recorder.called("alice", Write(1))

@@ -24,8 +24,8 @@ from typing import Final, Literal, TypeAlias
 
 __all__ = ["OTHER", "EdnError", "Value", "read_maps", "read_values"]
 
-#: Maximum nesting depth of collections. An operation has about five levels, or a few more with an
-#: exception.
+#: Maximum nesting depth of collections. A Jepsen operation has about five levels, or a few more if
+#: it contains a Java exception.
 DEPTH_MAX: Final = 100
 
 #: Maximum number of digits in a number: far more than 64 bits need, but still fast to parse.
@@ -132,7 +132,7 @@ def _skip_blank(text: str, place: int) -> int:
 
 
 def _next(text: str, place: int) -> re.Match[str]:
-    """Return the next token, or raise `EdnError` if there is none."""
+    """Return the first token at or after offset `place`; raise `EdnError` if there is none."""
     if (found := _TOKEN.match(text, place)) is None:
         begin = _skip_blank(text, place)
         if begin == len(text):
@@ -159,7 +159,7 @@ def _value(text: str, found: re.Match[str], depth: int) -> tuple[Value, int]:
 
 
 def _items(text: str, opened: re.Match[str], depth: int) -> tuple[list[Value], int]:
-    """Return the values up to the end of a collection, and the offset after it."""
+    """Return the values of the collection that `opened` starts, and the offset after its end."""
     closing = _CLOSING[opened["open"]]
     items: list[Value] = []
     place = opened.end()

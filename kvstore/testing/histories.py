@@ -42,11 +42,11 @@ class Operation:
         client: Any label for the client; the HTML report has one row per client.
         input: The request, in the form that the model expects.
         called: The time at which the request was sent.
-        returned: The time at which the response arrived, which is not before `called`. If no
-            response arrived, this is None, and the operation may have taken effect at any time
-            after `called`, or never.
-        output: The response, or `UNKNOWN` if it was not observed. A returned operation has taken
-            effect even if its response is unknown.
+        returned: The time at which the response arrived, which must not be before `called`. None
+            means that no response arrived, so the operation may have taken effect at any time after
+            `called`, or never.
+        output: The response, or `UNKNOWN` if the response was not observed. If `returned` is set,
+            the operation has taken effect even if `output` is `UNKNOWN`.
     """
 
     client: Hashable
@@ -77,9 +77,9 @@ class _Call:
 class Recorder:
     """Records a history as it happens, in the order in which its methods are called.
 
-    The recorder does not read a clock. Its time is the number of calls and returns so far, which is
-    sufficient for a check. You can read `operations` at any time. A call that has not yet returned
-    has the output `UNKNOWN`.
+    The recorder does not read a clock. Its timestamps count the calls and returns so far, which is
+    sufficient because the checker needs only their order. You can read `operations` at any time. A
+    call that has not yet returned has the output `UNKNOWN`.
 
     >>> recorder = Recorder()
     >>> first = recorder.called("alice", "increment")

@@ -17,11 +17,12 @@ supported, and the format is detected from the start of the input:
 - Porcupine's key-value logs: maps with a `:key`, and `:get`, `:put` and `:append` for operations.
   Their keys start as empty strings, so check them with `Registers("")`.
 
-`:ok` means that the operation took effect, and `:fail` that it did not. `:info` means that it may
-take effect at any time or never, so it is recorded as an operation that never returned. A
-compare-and-set that fails with only its own value, such as `[3 0]`, is recorded as a failed
-comparison, because that is an observation of the register. If it fails with a reason, such as a
-trailing `:timed-out` or an `:error`, it is omitted, like every other failed operation.
+`:ok` means that the operation took effect, and `:fail` means that it did not. `:info` means that
+the operation may take effect at any time or never, so it is recorded as an operation that never
+returned. Failed operations are omitted from the history, with one exception. If the `:fail` step of
+a compare-and-set only repeats the arguments, such as `[3 0]`, the operation is recorded as a failed
+comparison, which is an observation of the register. A compare-and-set that fails with a reason,
+such as a trailing `:timed-out` or an `:error`, is omitted.
 
 In a history with several keys (jepsen.independent), each value is written as `[key value]`, for
 example `[7 3]`, `[7 nil]` or `[7 [3 0]]`.
@@ -54,7 +55,7 @@ __all__ = ["LogError", "read_jepsen_log"]
 # has about ten characters.
 VALUE_LENGTH_MAX: Final = 1_000
 
-# Maximum number of operations in one log; checking this many takes minutes.
+# Maximum number of operations in one log. Checking a log of this size takes minutes.
 OPERATIONS_MAX: Final = 1_000_000
 
 # Matches the start of a history of maps, after an optional comment, enclosing vector or tag.
@@ -128,7 +129,7 @@ def read_jepsen_log(log: str | bytes | Iterable[str | bytes]) -> tuple[Operation
 
 
 def _text(log: str | bytes | Iterable[str | bytes]) -> str:
-    """Return the text of a log in any of its forms."""
+    """Return a log as one string, whether it was given as a string, bytes or lines."""
     if isinstance(log, str):
         return log.removeprefix("\ufeff")
     if isinstance(log, bytes):
@@ -141,7 +142,7 @@ def _text(log: str | bytes | Iterable[str | bytes]) -> str:
 
 
 def _joined(lines: list[Any], end: Any, nothing: Any) -> Any:
-    """Join lines into one string; each may end with a newline, as in a file."""
+    """Concatenate `lines`, separated by `end` unless they already end with it, as in a file."""
     return (nothing if any(line.endswith(end) for line in lines[:-1]) else end).join(lines)
 
 
@@ -291,7 +292,7 @@ class _Reader:
 
 
 def _complete(call: _Call, step: _Step) -> None:
-    """Record that a call took effect. Only the value of a read is checked."""
+    """Record that a call took effect. The step's value is parsed only if the call is a read."""
     call.returned = step.time
     match call.request:
         case Read(key):
@@ -307,7 +308,7 @@ def _complete(call: _Call, step: _Step) -> None:
 
 
 def _fail(call: _Call, step: _Step) -> None:
-    """Record that a call had no effect; a compare-and-set may have found another value."""
+    """Record that a call had no effect. Keep a compare-and-set whose comparison failed."""
     echoed = _parse(step) if step.f == "cas" else None
     if echoed is not None and echoed[0] == call.request and len(step.values or ()) == 1:
         call.returned, call.output = step.time, False
@@ -316,7 +317,7 @@ def _fail(call: _Call, step: _Step) -> None:
 
 
 def _request(step: _Step) -> tuple[_Request, Hashable]:
-    """Return the request of a step, and for a read the value that it returned."""
+    """Return a step's request, and its value if the request is a read (otherwise None)."""
     if (parsed := _parse(step)) is None:
         raise LogError(step.line, f"not a value for :{step.f}: {step.text[:40]!r}")
     return parsed

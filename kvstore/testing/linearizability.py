@@ -1,8 +1,9 @@
 """A checker that decides whether a history is linearizable.
 
-`check` splits the history into parts by the model's key, and searches each part separately
-(`kvstore.testing.search`). The parts share one step budget fairly, so a hard part cannot hide a
-violation in another. The checker has no clock: pass `expired` to set a time limit.
+`check` splits the history into parts, one for each `Model.key`, and searches each part separately
+(see `kvstore.testing.search`). The parts share one step budget fairly, so a part that is expensive
+to search cannot hide a violation in another part. The checker has no clock: pass `expired` to set a
+time limit.
 
 >>> from kvstore.testing.histories import Operation
 >>> from kvstore.testing.models import Read, Registers, Write
@@ -39,7 +40,7 @@ from kvstore.testing.windows import shortest_window
 __all__ = ["STEPS_MAX", "Part", "Report", "Verdict", "check"]
 
 STEPS_MAX: Final = 2_000_000
-"""The default budget of model steps for one check: a few seconds, and up to about 500 MB."""
+"""The default maximum of model steps per check, which takes seconds and up to about 500 MB."""
 
 # The number of steps that each part gets in the first round, which takes a few milliseconds. The
 # number doubles in every round. `expired` is called before each part's turn.
@@ -58,9 +59,10 @@ def check(
     find_all: bool = False,
     allow_empty: bool = False,
 ) -> Report:
-    """Return whether a history is linearizable with respect to a sequential model.
+    """Check that a history is linearizable with respect to a model, and return a `Report`.
 
-    The check stops at the first violation; keys not decided by then are reported as undecided.
+    Unless `find_all` is true, the check stops at the first violation. Keys that are not decided
+    when the check stops are reported as undecided.
 
     Args:
         model: The sequential specification of the system.
@@ -124,8 +126,8 @@ def _run_fairly(
 ) -> None:
     """Run the searches in turn until all finish, one finds a violation, or the steps run out.
 
-    A violation does not cut the first round short, because that round is cheap and decides the easy
-    parts.
+    The first round continues even after a violation, because that round is cheap and decides the
+    parts that need few steps.
     """
     turn = _ROUND_STEPS
     left = [search for search in searches if search.legal is None]

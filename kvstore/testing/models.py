@@ -76,10 +76,10 @@ class Model(Generic[StateT, InputT, OutputT]):
         request: InputT,  # noqa: ARG002 - an unknown request may change anything
         output: OutputT | Literal[Unknown.UNKNOWN],  # noqa: ARG002
     ) -> bool:
-        """Return whether the operation leaves the state unchanged wherever it is legal.
+        """Return whether the operation leaves the state unchanged in every state where it is legal.
 
         Such an operation is called pure. Reads and rejected requests are examples. Returning True
-        for them makes the search much shorter; False is always correct.
+        for pure operations makes the search much shorter. Returning False is always safe.
         """
         return False
 
@@ -121,7 +121,7 @@ class Write:
 
 @attrs.frozen
 class CompareAndSet:
-    """A compare-and-set. It sets `new` if the value is `old`, and returns whether it did."""
+    """A compare-and-set. It writes `new` if the value is `old`, and returns whether it wrote."""
 
     old: Hashable
     new: Hashable
@@ -208,7 +208,7 @@ class Registers(Model[Any, RegisterInput, Any]):
 
 
 class _LockRequest:
-    """Warns if owner and key are both positional, because `kvstore.Lock` has the key first."""
+    """Warns if `owner` and `key` are both positional, because `kvstore.Lock` reverses them."""
 
     __slots__ = ()
 
@@ -470,12 +470,12 @@ class Sets(Model[frozenset[Hashable], SetInput, Any]):
 
 
 def _said(output: Any) -> str:
-    """Return the text for an output that is True or False."""
+    """Return the suffix that describes a boolean output: ok, refused, or "?" if unknown."""
     if output is UNKNOWN:
         return " → ?"
     return " → ok" if output else " → refused"
 
 
 def _open(output: Any) -> str:
-    """Return a question mark for a request that was never acknowledged."""
+    """Return a "?" suffix if the output of a request is unknown; otherwise return ""."""
     return " → ?" if output is UNKNOWN else ""

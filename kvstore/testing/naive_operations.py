@@ -51,7 +51,7 @@ def put(run: Run, command: Put) -> PutOk:
 
 
 def _owner(run: Run, owner: Any) -> str:
-    """Return the owner that a command specifies, which must be a live session."""
+    """Return `owner`, or "" for None. Raise `Refused` if `owner` is not a live session."""
     if owner is None:
         return ""
     if not run.lasts(owner):
@@ -60,7 +60,7 @@ def _owner(run: Run, owner: Any) -> str:
 
 
 def _compare(key: str, old: Entry | None, cas: int | None, if_version: int | None) -> None:
-    """Refuse if the entry does not have the revision or version that the command expects."""
+    """Raise `Refused` if the `cas` or `if_version` condition fails."""
     if cas is not None and cas != (0 if old is None else old.mod_revision):
         raise Refused(CasMismatch(key, cas, old))
     if if_version is not None and if_version != (0 if old is None else old.version):
@@ -124,7 +124,7 @@ def delete_range(run: Run, command: DeleteRange) -> DeleteOk:
 
 
 def _forget_sequences(run: Run, bounds: Bounds) -> None:
-    """Drop the counters of directories that are entirely within `bounds`."""
+    """Remove the sequence counters of directories that are entirely within `bounds`."""
     low, high = bounds
     for directory in list(run.state.sequences):
         beyond = prefix_end(directory)

@@ -36,7 +36,7 @@ _SORT_KEYS: Final[dict[str, Callable[[Entry], Any]]] = {
 
 
 def bounds_of(command: Any) -> Bounds:
-    """Return the bounds of a command with a selection."""
+    """Return the first key and the exclusive end of a command's selection."""
     if command.prefix is not None:
         return command.prefix, prefix_end(command.prefix)
     return command.start, command.end
@@ -84,7 +84,7 @@ def _passes(command: Range, entry: Entry) -> bool:
 
 
 def folded(command: Keys, keys: Sequence[str]) -> tuple[list[str], str | None]:
-    """Return the grouped names of sorted keys, and the last name if the limit truncated them."""
+    """Group sorted keys into names as `Keys` does; return the names and the result's `next`."""
     names: list[str] = []
     for key in keys:
         head, separator, _ = key[len(command.prefix) :].partition(command.separator or "\0")
@@ -101,7 +101,7 @@ def folded(command: Keys, keys: Sequence[str]) -> tuple[list[str], str | None]:
 def failing(command: Check, entries: Entries) -> tuple[str, Entry | None] | None:
     """Return the first key that fails a check and its entry, or None if all keys pass.
 
-    For an empty selection, the key is the start of the selection.
+    If the selection is empty and the check fails, the returned key is the start of the selection.
     """
     if command.key is not None:
         entry = entries.get(command.key)
@@ -142,7 +142,7 @@ _FIELDS: Final = {
 
 
 def _check_revision(run: Run, revision: int | None) -> None:
-    """Refuse a revision that cannot be read."""
+    """Raise `Refused` if `revision` is compacted or in the future."""
     if revision is not None and revision > run.newest:
         raise Refused(Future(revision, run.newest))
     if revision is not None and revision < run.past.floor:

@@ -1,7 +1,7 @@
 """The execution context of one command in the naive model.
 
 `Run` provides the permission checks, limits, writes and deletions that commands share. Any step may
-raise `Refused`; the store then discards the copy of the state that the command modified.
+raise `Refused`. `NaiveStore` then discards the copy of the state that the command modified.
 """
 
 from __future__ import annotations
@@ -31,16 +31,17 @@ class Run:
 
     Attributes:
         state: The copy of the state that the command works on.
-        before: The entries before the command, or before its last revision.
+        before: The entries at the start of the command, or at the last call of `end_revision`.
         changes: The changes of the command's completed revisions.
         applied: The index of the command.
         newest: The newest revision that can be read.
-        index: The revision assigned to changes. It equals `applied` unless `Config.counted_from` is
-            set.
+        index: The revision that the next changes get. The value equals `applied` unless
+            `Config.counted_from` is set.
         clock: Logical time in milliseconds.
         now: The proposer's time, if it was given.
         past: The past states and changes.
-        acl: Policies, roles and tokens. They are changed in place, after all checks.
+        acl: The policies, roles and tokens. Unlike `state`, these tables are not copied, so a
+            command changes them only after all its checks have passed.
     """
 
     def __init__(
@@ -102,7 +103,7 @@ class Run:
             raise Refused(Denied(operation, label, str(decision)))
 
     def is_known(self) -> bool:
-        """Return whether the actor has a token, or needs none."""
+        """Return whether the actor's token is valid, or the actor needs no token."""
         return self.acl.authorizer(self._actor, self.clock) is not None
 
     def is_anonymous(self) -> bool:
@@ -178,5 +179,5 @@ class Run:
         del self.state.entries[entry.key]
 
     def _note(self, key: str, cause: Cause) -> None:
-        # The last cause wins, at the position of the first change.
+        # A key keeps the position of its first change in `causes`, but gets the cause of its last.
         self.state.causes[key] = cause

@@ -29,8 +29,10 @@ class State:
     Attributes:
         config: The configuration.
         entries: The entry of every key, including its expiry time.
-        causes: The last cause for each key that this command changed, in order of first changes.
-        forced: Keys that get a revision even if nothing changes.
+        causes: The cause of the last change of each key that the current command changed. The keys
+            are in the order of their first changes.
+        forced: The keys that the current command wrote with `force`. These keys get a new revision
+            even if they are unchanged.
         sessions: The sessions by ID.
         deadlines: The expiry time of each session that has a TTL, in milliseconds of logical time.
         delays: The time at which the lock delay of each key ends.
@@ -90,7 +92,7 @@ class Past:
         floor: The oldest revision that can be read.
         revision: The index of the last change.
         states: The entries after each change, oldest first, each with its revision.
-        changes: The revision of each change of a key.
+        changes: The revision of every recorded change, with one item for each changed key.
         deletions: The key and the revision of each deletion.
     """
 

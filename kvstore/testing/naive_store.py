@@ -1,13 +1,13 @@
 """A naive reference model of the store, which implements commands by copying and scanning.
 
-`NaiveStore` returns the results that `kvstore.Store` must return. It shares only the commands, the
-results and the access control code with the store, and makes no attempt to be fast. Keys are in a
+`NaiveStore` returns the results that `kvstore.Store` must return. `NaiveStore` shares only the
+commands, the results and the access control code with `Store`, and is not optimised. Keys are in a
 dict, the history is a list of copies of that dict, and quotas and deadlines are computed by full
-scans. Comparing the model with the store after every command of a random log reveals a bug in
-either.
+scans. Tests compare the two implementations after every command of a random log. A difference
+reveals a bug in one of them.
 
-Commands must be well-formed; the validation of malformed commands is tested separately. Only
-`Compact` discards history, regardless of the configured limits.
+Commands must be well-formed; the validation of malformed commands is tested separately.
+`NaiveStore` ignores the configured history limits, so only `Compact` discards history.
 
 >>> from kvstore.commands import Get, Put
 >>> store = NaiveStore()

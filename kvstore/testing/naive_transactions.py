@@ -56,7 +56,7 @@ def txn(run: Run, command: Txn) -> TxnOk:
 def _plan(
     run: Run, command: Txn, path: tuple[str | int, ...], errors: list[TxnError]
 ) -> dict[tuple[str | int, ...], bool]:
-    """Return the branch of each transaction by path, as chosen before any operation runs."""
+    """Return, by path, whether the `when` checks of each nested transaction pass."""
     passes = True
     for place, check in enumerate(command.when):
         try:

@@ -157,12 +157,13 @@ def tick(run: Run, command: Tick) -> TickOk:
     ending: list[str] = []
     left = command.limit
     for _, id_ in due:
-        # A session costs one plus the number of its keys. The first session always ends.
+        # A session counts as one plus the number of its keys. The first due session ends even if it
+        # exceeds the limit.
         left -= 1 + len(state.keys_of(id_))
         if ending and left < 0:
             break
         ending.append(id_)
-    # Expired keys get only the part of the limit that the due sessions leave.
+    # Expire keys only within the part of the limit that remains after the due sessions.
     keys = sorted(_due_keys(run)[: max(0, left)])
     for key in keys:
         run.remove(state.entries[key], Cause.TTL)

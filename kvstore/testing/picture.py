@@ -3,12 +3,12 @@
 The page is self-contained (no scripts, fonts or external resources), and the same report always
 produces the same page. The page is ASCII, so it can be written in any encoding.
 
-The page has a timeline for each part (the operations on one key) that is not legal. A timeline has
-a row for each client and a column for each call or return, so order is preserved and idle time
-takes no space. It shows:
+The page has a timeline for each illegal or undecided part. A part consists of the operations on one
+key. A timeline has a row for each client and a column for each call or return, so order is
+preserved and idle time takes no space. A timeline shows:
 
-- the operations up to the point where the search got stuck, with the shortest illegal window shaded
-  and the operation that cannot be linearized in red;
+- the operations up to the point at which the search could not continue. The shortest illegal window
+  is shaded, and the operation that cannot be linearized is red;
 - the longest partial linearizations, one at a time. A line connects the operations in the order in
   which they may have taken effect, and a list shows the state after each operation.
 
@@ -79,8 +79,8 @@ def picture(report: Report, model: Model[Any, Any, Any], *, title: str = "Linear
         title: The title of the page.
 
     Returns:
-        The page. At most twenty parts of at most 200 operations each are drawn, and the page
-        reports any omissions.
+        The page. At most twenty parts of at most 200 operations each are drawn. The page states how
+        many parts and operations it shows if any are omitted.
     """
     parts = [part for part in report.parts if part.verdict is not Verdict.LEGAL]
     parts.sort(key=lambda part: part.verdict is Verdict.UNDECIDED)
@@ -104,7 +104,7 @@ def _escape(text: str) -> str:
 
 
 def _summary(report: Report, shown: int) -> str:
-    """Return the verdict in a sentence."""
+    """Return an HTML paragraph with the verdict and the numbers of operations and parts."""
     count = sum(len(part.operations) for part in report.parts)
     verdicts = ", ".join(
         f"{number} {verdict.value}"
@@ -126,7 +126,7 @@ class _Chart:
 
     Attributes:
         part: The part.
-        rules: The CSS rules that show the chosen order.
+        rules: The CSS rules that display the linearization that the viewer selects.
     """
 
     def __init__(self, name: str, part: Part, model: Model[Any, Any, Any]) -> None:
@@ -205,7 +205,7 @@ class _Chart:
     # --- positions
 
     def _choose(self) -> range:
-        """Return the indexes of the operations to draw: the last before the search got stuck."""
+        """Return the indexes to draw: the last operations called before `stuck` returned."""
         part = self.part
         if part.stuck is None or part.stuck.returned is None:
             return range(min(OPERATIONS_MAX, len(part.operations)))

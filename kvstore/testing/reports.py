@@ -18,7 +18,7 @@ from kvstore.testing.windows import Window
 
 __all__ = ["Part", "Report", "Verdict"]
 
-#: Maximum number of items that the text of a report lists.
+#: The maximum numbers of parts, operations and states that the text of a report lists.
 PARTS_TOLD_MAX: Final = 5
 OPERATIONS_TOLD_MAX: Final = 12
 STATES_TOLD_MAX: Final = 8
@@ -40,16 +40,16 @@ class Verdict(Enum):
 
 @attrs.frozen
 class Part:
-    """The verdict for the operations on one key. It is truthy only if they are linearizable.
+    """The verdict for the operations on one key. A `Part` is truthy only if it is legal.
 
     Attributes:
         key: The key, as `Model.key` returned it.
         verdict: The verdict on this part alone.
         operations: The operations on the key, in call order.
         linearizations: For a legal part, one order in which the operations may have taken effect.
-            Operations that never returned may be missing from that order. For any other part, the
-            one to five longest partial orders that were found, of which one may be empty. Each
-            order is a sequence of indexes into `operations`.
+            Operations that never returned may be missing from that order. For an illegal or
+            undecided part, up to five of the longest partial orders that the search found. A
+            partial order may be empty. Each order is a sequence of indexes into `operations`.
         stuck: For a part that is not legal, the earliest-returning operation that is in none of the
             `linearizations`.
         window: For an illegal part, the shortest window of the history that shows the violation.
@@ -68,15 +68,15 @@ class Part:
 
 @attrs.frozen
 class Report:
-    """The verdict for a history. It is truthy only if the history is linearizable.
+    """The verdict for a history. A `Report` is truthy only if the history is linearizable.
 
     Attributes:
         verdict: ILLEGAL if any part is illegal. Otherwise, UNDECIDED if any part is undecided, and
             LEGAL if all parts are legal.
         parts: The verdict for each key, in the order of each key's first call.
         steps: The number of model steps in the check, excluding the search for windows.
-        model: The model that was used for the check. It describes operations and states in
-            `str(report)`.
+        model: The model that was used for the check. `str(report)` uses the model to describe
+            operations and states.
     """
 
     verdict: Verdict

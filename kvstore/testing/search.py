@@ -2,24 +2,25 @@
 
 `Search` tries operations one after another, each at a point between its call and its return, until
 all returned operations are linearized or no option is left. The search can pause after any number
-of steps, so that many parts can share one budget. It handles one part (the operations on one key),
-and is independent of keys and reports.
+of steps, so that many parts can share one budget. A `Search` handles one part (the operations on
+one key), and is independent of keys and reports.
 
 A configuration (the operations linearized so far, and the resulting state) is represented as
 follows:
 - Operations that returned are numbered in return order. `base` is the first such operation that is
-  not yet linearized. An operation that was called after `base` returned cannot be next. `mask` has
-  a bit for each later operation that is linearized, counted from `base`. Its size therefore depends
-  on the number of clients, not on the length of the history.
+  not yet linearized. An operation that was called after `base` returned cannot be linearized next.
+  `mask` has a bit for each later operation that is linearized, counted from `base`. The size of
+  `mask` therefore depends on the number of clients, not on the length of the history.
 - Operations that never returned are numbered in call order. `pending` has a bit for each such
   operation that is linearized.
 
 The search skips the following cases, which are memoized or cannot lead to a new result:
-- a configuration that was already visited, or that differs from a visited one only by including
-  more operations that never returned (so such an operation is never used if it changes nothing);
+- a configuration that was already visited, or that differs from a visited configuration only by
+  additional bits in `pending` (so an operation that never returned is linearized only if it changes
+  the state);
 - the later of two equal operations that never returned, while the earlier is not linearized;
-- every other operation while a pure operation (`Model.is_pure`) is legal. A pure operation
-  changes no state, so linearizing it first cannot make the other operations illegal.
+- all alternatives to a pure operation (`Model.is_pure`) that is legal in the current state. A pure
+  operation changes no state, so linearizing it first cannot make other operations illegal.
 
 Source: Wing and Gong, "Testing and verifying concurrent objects" (1993); Lowe, "Testing for
 linearizability" (2017), section 4; Porcupine checker.go (the same loop over a linked list).
@@ -58,12 +59,12 @@ class Timeline:
         returns: For each operation that returned, the position of its return.
         pure: For each operation, whether it leaves the state unchanged.
         candidates: For each operation that returned, the operations in flight just before its
-            return, itself included, in order of calls.
+            return, in call order. The operation itself is included.
         eager: The pure operations among `candidates`.
         pending: For each operation that returned, the number of operations that were called before
             its return and never returned.
-        twins: For each operation that never returned, the index among such operations of the
-            previous one with an equal input, or -1.
+        twins: For each operation that never returned, the previous such operation with an equal
+            input, or -1. Both are indexed among the operations that never returned.
 
     Complexity: O(n log n + n c) time and O(n c) memory for n operations, of which at most c are
     concurrent.
@@ -126,7 +127,7 @@ def _twins(requests: list[Any]) -> list[int]:
         try:
             twins.append(last.get(request, -1))
             last[request] = index
-        except TypeError:  # an unhashable request is not matched, which only costs time
+        except TypeError:  # skip an unhashable request; the search is then only slower
             twins.append(-1)
     return twins
 
@@ -137,12 +138,14 @@ class Search:
     Attributes:
         timeline: The calls and returns to search.
         steps: The number of model steps so far.
-        legal: True or False once the search has finished, None before.
+        legal: Whether the part is linearizable; None until the search has finished.
         longest: The longest partial linearizations so far, as operation numbers. For a legal
             history, this is the complete linearization, which may omit operations that never
             returned.
-        furthest: The greatest `base` in `longest`. The search is stuck at that operation's return.
-        seen: The states reached, by (base, mask, state), with the smallest sets of `pending`.
+        furthest: The greatest `base` that the search has reached. The search has found no
+            linearization that includes the operation with this number.
+        seen: The visited configurations. Each (base, mask, state) maps to the `pending` masks with
+            which it was reached.
     """
 
     def __init__(self, model: Model[Any, Any, Any], operations: Sequence[Operation]) -> None:
@@ -158,8 +161,8 @@ class Search:
         self._tried = 0
         self._spares: list[_Choice] | None = None
         self.seen: dict[tuple[int, int, Any], list[int]] = {(0, 0, self._now[3]): [0]}
-        # The path to the current configuration. Each element holds the three values above for an
-        # earlier configuration, and the candidate that was chosen there.
+        # The path to the current configuration. Each element holds `_now`, `_tried` and `_spares`
+        # of an earlier configuration, and the operation that was chosen there.
         self._path: list[tuple[_Configuration, int, list[_Choice] | None, int]] = []
 
     def run(self, steps: int) -> None:
@@ -204,7 +207,7 @@ class Search:
         return None
 
     def _next_returned(self) -> _Choice | None:
-        """Return the next operation that returned, with the configuration after it, or None."""
+        """Return the next legal choice among the operations that returned, or None."""
         timeline = self.timeline
         base, mask, _, state = self._now
         candidates = timeline.candidates[base]
@@ -222,7 +225,7 @@ class Search:
         return None
 
     def _next_pending(self) -> _Choice | None:
-        """Return the next operation that never returned, as `_next_returned` does."""
+        """Return the next legal choice among the operations that never returned, or None."""
         if self._spares is None:
             self._spares = self._all_pending()
         return self._spares.pop() if self._spares else None
@@ -231,8 +234,8 @@ class Search:
         """Return the choices for the legal operations that never returned, in reverse order.
 
         All choices are added to `seen` before the search continues from any of them. Otherwise, the
-        search would try the sets {1}, {1, 2} and {1, 2, 3} before {2} and {3}, which make the
-        larger sets redundant. It would then visit every subset.
+        search would try the `pending` sets {1}, {1, 2} and {1, 2, 3} before {2} and {3}, which make
+        the larger sets redundant. The search would then visit every subset.
         """
         timeline = self.timeline
         base, mask, pending, state = self._now
@@ -251,7 +254,7 @@ class Search:
         return found
 
     def _placed(self, number: int, state: Any) -> _Configuration:
-        """Return the configuration after an operation that returned, in canonical form."""
+        """Return the configuration after linearizing the returned operation `number`."""
         base, mask, pending, _ = self._now
         mask |= 1 << (number - base)
         while mask & 1:

@@ -1,8 +1,8 @@
 """Hypothesis strategies for commands and for logs of commands.
 
-Generated commands are well-formed and cover every kind. They use a small `World` of keys, sessions,
-revisions and prefixes, so that they often interact. This is the only module of the package that
-needs `hypothesis`, so no other module imports it. Import it explicitly:
+Generated commands are well-formed and cover every kind. The commands use a small `World` of keys,
+sessions, revisions and prefixes, so that they often interact. This is the only module of the
+package that needs `hypothesis`, so no other module imports it. Import the module explicitly with
 `from kvstore.testing import strategies`.
 
 >>> from hypothesis import find
@@ -101,7 +101,8 @@ LogEntry: TypeAlias = tuple[Command, int | None, str | None]
 def weighted(*choices: tuple[int, SearchStrategy[Any]]) -> SearchStrategy[Any]:
     """Return a strategy that chooses among (weight, strategy) pairs by weight.
 
-    `one_of` would flatten the strategies, weight all branches equally and merge duplicates.
+    Hypothesis's `one_of` cannot express weights, because it flattens the strategies, merges
+    duplicates and weights all branches equally.
     """
     table = [which for count, which in choices for _ in range(count)]
     return st.integers(0, len(table) - 1).flatmap(table.__getitem__)

@@ -1,15 +1,15 @@
 """The shortest illegal window: the smallest part of a history that shows a violation.
 
-`shortest_window` starts from a failed search. That search was exhaustive, so it has visited every
-state that the system could have been in at any moment.
+`shortest_window` starts from a search that found no linearization. That search was exhaustive, so
+it has visited every state that the system could have been in at any moment.
 
-A window ends at the earliest return that no linearization can get past. It begins at the latest
-call from which the history is illegal for every state that was possible at that time. An operation
-that is already in flight when the window begins may have taken effect earlier, so it may have no
-effect within the window.
+A window ends at the earliest return that no linearization can include. The window begins at the
+latest call from which the history is illegal for every state that was possible at that time. An
+operation that is already in flight when the window begins may have taken effect earlier, so the
+operation is optional within the window.
 
-Other checkers show less. Porcupine shows the longest partial linearizations of the whole history,
-and Knossos shows the last configurations before the failed operation.
+For comparison, Porcupine shows the longest partial linearizations of the whole history, and Knossos
+shows the last configurations before the failed operation.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from kvstore.testing.models import Model
 from kvstore.testing.search import Search, Timeline
 
 # Maximum number of steps in the search for a short window. If the limit is reached, the window
-# starts at the beginning of the history. Most violations lie within a few operations of where the
-# search gets stuck, and take a few hundred steps to find.
+# starts at the beginning of the history. Most violations lie within a few operations of the
+# operation that cannot be linearized, and take a few hundred steps to find.
 WINDOW_STEPS_MAX: Final = 1_000_000
 
 
@@ -40,8 +40,8 @@ class Window:
         states: All states that were possible at `begin`, in order of discovery.
         operations: The operations in flight between `begin` and `end`, in order of calls.
         stuck: The operation that returns at `end`.
-        is_shortest: False if the search for a later start took too long, so that the window starts
-            at the beginning of the history.
+        is_shortest: False if the search for a later start exceeded `WINDOW_STEPS_MAX`. The window
+            then starts at the beginning of the history.
     """
 
     begin: float
@@ -105,7 +105,7 @@ def _bits(mask: int, offset: int) -> list[int]:
 
 
 def _overlapping(timeline: Timeline, start: int, stuck: int) -> list[int]:
-    """Return the operations in flight between a position and a return, in order of calls."""
+    """Return the operations in flight from `start` until `stuck` returns, in call order."""
     end = timeline.returns[stuck]
     numbers = [
         number
@@ -135,7 +135,7 @@ def _excerpt(timeline: Timeline, start: int, stuck: int) -> list[Operation]:
 def _window(
     timeline: Timeline, start: int, stuck: int, states: tuple[Hashable, ...], *, is_shortest: bool
 ) -> Window:
-    """Return the window between the call at a position and a return."""
+    """Return the window from the call at position `start` to the return of operation `stuck`."""
     numbers = _overlapping(timeline, start, stuck)
     first = next(each for each in numbers if timeline.calls[each] == start)
     last = timeline.operations[stuck]

@@ -1,8 +1,9 @@
 """One watch: its pending changes and its position in the history.
 
-Changes are never copied. A watch queues a bounded number of references, and reads later changes
-from the history, which all watches share. A watch that is not polled delays no other watch. If the
-history discards changes that a watch has not read yet, the watch reports that it is lost.
+Changes are never copied. A watch queues a bounded number of references to changes, and reads later
+changes from the history, which all watches share. A watch that is not polled does not delay other
+watches. If the history discards changes that a watch has not read yet, the watch reports a "lost"
+batch.
 """
 
 from __future__ import annotations
@@ -32,11 +33,11 @@ class WatchCursor:
     Attributes:
         id: The watch ID.
         spec: The selected keys and the options of the watch.
-        place: The sequence number from which the watch reads the history once `pending` is empty;
-            None if the watch is notified of every later change.
+        place: The sequence number from which the watch reads the history once `pending` is empty.
+            None if the watch has caught up and receives new changes through `notify`.
         pending: Queued changes, in order; all of them come before `place`.
-        room: The capacity of `pending` if the watch reports every change and `place` is None;
-            otherwise 0, so that `notify` is called.
+        room: The length up to which the hub may append to `pending` without calling `notify`. The
+            value is 0 if the watch filters changes or `place` is not None.
         reported: Whether a batch has been polled since the last progress notification.
         mark: Whether a progress notification is due.
     """
@@ -147,7 +148,7 @@ class WatchCursor:
             self._go_to(None)
 
     def _go_to(self, place: int | None, revision: int = 0) -> None:
-        """Set `place`. `revision` is the change's revision, or 0 for a revision's first change."""
+        """Set `place`; `revision` is that change's revision, or 0 if the change starts one."""
         self.place = place
         self._place_revision = revision
         self.room = self.spec.pending_max if place is None and self._is_plain else 0
@@ -194,7 +195,7 @@ class WatchCursor:
             allowed = set(readable(change[CHANGED_KEY] for change in part))
             part = [change for change in part if change[CHANGED_KEY] in allowed]
             if not part:
-                # Even the number of changes to keys that the actor may not read is hidden.
+                # Hide even the number of changes to keys that the actor may not read.
                 return WatchBatch(self.id, "progress", revision, more=True) if more else None
         self.reported = True
         events = tuple(

@@ -1,10 +1,10 @@
 """An index that finds the watches of a key (exact, prefix or range) without a full scan.
 
 A prefix that ends with the separator is found through the key's parent directories. Any other
-prefix is a partial prefix, which ends within a name. The index records the lengths of the partial
-prefixes in each directory, and tries each length. Watches that cover a whole directory are cached
-under the directory's number, so most changes cost one lookup, however many watches exist. Ranges
-are kept in an interval tree.
+prefix ends in the middle of a name, and is called a partial prefix. The index records the lengths
+of the partial prefixes in each directory, and looks up the key truncated to each length. Watches
+that cover a whole directory are cached under the directory's number, so most changes cost one
+lookup, regardless of the number of watches. Ranges are kept in an interval tree.
 """
 
 from __future__ import annotations
@@ -26,10 +26,11 @@ _Range: TypeAlias = tuple[str, str | None, WatchT]
 
 _EMPTY: Final[Mapping[int, Any]] = MappingProxyType({})
 
-#: Maximum number of watches cached for a directory, unless it shares its parent's list.
+#: Maximum number of watches cached for a directory. The limit does not apply to a directory that
+#: shares the cached list of its parent.
 TOGETHER_MAX: Final = 64
 
-#: The ranges are sorted again only after more than this number were added or removed.
+#: The interval tree is rebuilt only after more than this many ranges were added or removed.
 CHANGES_MIN: Final = 16
 
 #: A sentinel for "not looked up yet". It is a list so that it does not equal an empty tuple.
@@ -122,7 +123,7 @@ class WatchIndex(Generic[WatchT]):
 
         Args:
             number: The number of the directory.
-            directories: The directories that have these numbers.
+            directories: The store's directory table, in which `number` is looked up.
 
         Returns:
             The watches; None if the directory's keys may lie in deeper directories, which have no
@@ -203,8 +204,8 @@ class _Ranges(Generic[WatchT]):
     """A set of ranges that finds the ranges containing a key.
 
     The ranges are sorted by first key, and each node of a tree over them holds the greatest end in
-    its subtree. Until a rebuild is worthwhile, recently added ranges are tested one by one and
-    removed ranges are skipped.
+    its subtree. The tree is rebuilt only after enough changes. Until then, a search tests the added
+    ranges one by one and skips the removed ranges.
     """
 
     def __init__(self) -> None:

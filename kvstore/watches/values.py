@@ -26,7 +26,7 @@ TIME_MAX: Final = 1e12
 
 
 class Unrestricted(StrEnum):
-    """Special actors that bypass access control. A plain string is never treated as one."""
+    """Special actors that bypass access control. A plain `str` with the same value does not."""
 
     UNRESTRICTED = "unrestricted"
     OMITTED = "omitted"
@@ -65,15 +65,16 @@ class WatchSpec:
         from_revision: Report every change with this revision or a later one; 1 or more. None for
             new changes only.
         may_lag: Whether this store may lag behind the store that issued `from_revision`, as a
-            replica can. If so, the watch waits for that revision. Otherwise, a `from_revision`
-            beyond the next revision is assumed to predate a restore from backup, and the watch is
-            reported as lost.
+            replica can. If true, the watch waits for that revision. If false, a `from_revision`
+            beyond the next revision is assumed to have been issued before the store was restored
+            from a backup, and the watch is reported as lost.
         kinds: The kinds of event to report: "put", "delete" or both.
         previous: Whether events include the previous entry.
         keys_only: Whether to omit values.
         once: Whether the watch ends after its first event, like a ZooKeeper watch.
-        coalesce: Whether to report only the newest of several pending events for a key. Its
-            previous entry is then the entry before the first of those events.
+        coalesce: Whether to report only the newest of several pending events for a key. The
+            `previous` entry of the reported event is then the entry before the first of those
+            events.
         pending_max: Maximum number of events queued in memory (twice as many with `coalesce`); 1 or
             more. Further events are read from the history when the watch is polled.
         progress_interval: Seconds without a batch after which a "progress" batch reports the
@@ -176,7 +177,7 @@ def is_hidden(spec: WatchSpec) -> bool:
 
 
 def check_visible(spec: WatchSpec, actor: Actor) -> None:
-    """Validate the type of an actor, and reject a token's watch on hidden keys."""
+    """Validate the type of `actor`; raise ValueError if it is a token and the keys are hidden."""
     if isinstance(actor, Unrestricted):
         return
     check_actor(actor)
@@ -190,10 +191,10 @@ class WatchBatch:
 
     Attributes:
         watch: The watch ID.
-        kind: "events" for changes. "progress" guarantees that everything up to `revision` was
+        kind: "events" for changes. "progress" guarantees that every change up to `revision` was
             reported. "lost" means that events were compacted before they were polled, so the
             program must read the state again, at `revision` or later. "closed" means that the actor
-            may no longer watch.
+            no longer has permission to watch.
         revision: The last fully reported revision. Resume the watch from `revision + 1`. In a
             "lost" batch, this is the oldest revision that can be read.
         events: The events, in the order of the changes. The events of one revision are in the same
@@ -221,7 +222,8 @@ class WaitDone:
         wait: The wait ID.
         result: The current result of the query.
         timed_out: Whether the timeout expired before anything changed.
-        reset: Whether the store was replaced: if so, discard the old index.
+        reset: Whether `Watches.reset` replaced the store. If true, the caller must discard the
+            index of its earlier result.
     """
 
     wait: int

@@ -1,9 +1,9 @@
 """The hub of watches and blocking queries, which is local to a replica and is not replicated.
 
 The program publishes every applied command to the hub and polls the hub for events. The hub finds
-the watches of the changed keys. It has no callbacks and copies nothing, because a watch is only a
-position in the shared history plus a bounded queue of changes. A blocking query is also called a
-wait.
+the watches of the changed keys. The hub has no callbacks and copies no changes, because a watch is
+only a position in the shared history plus a bounded queue of references. A blocking query is also
+called a wait.
 
 The guarantees are the same as etcd's. Events are ordered, unique, and complete within the history.
 A batch holds whole revisions, unless a revision is too large and is marked as a fragment. A watch
@@ -86,7 +86,7 @@ class Watches:
         # IDs of watches with something to poll, in the order in which they became ready.
         self._ready: dict[int, None] = {}
         # Changes that were published but not dispatched yet. They are kept here because the history
-        # may discard them first.
+        # may discard them before they are dispatched.
         self._gathered: list[Change] = []
         self._end = store.state.tree.history.sequence
         self._newest = store.state.newest
@@ -115,7 +115,7 @@ class Watches:
         return tuple(self._ready)
 
     def progress(self, watch: int) -> int:
-        """Return the last revision that was fully reported. A watch can resume from the next.
+        """Return the last fully reported revision. A watch can resume from the following revision.
 
         For a watch whose next batch is "lost", the result may be an earlier revision, or 0.
 
@@ -134,8 +134,8 @@ class Watches:
         """Record an applied command; publish each command once and in order.
 
         This call is cheap. Changes are dispatched to the watches when the hub is next queried, or
-        once `GATHER` changes have accumulated. Changes that have not been published by then are
-        read from the history.
+        once `GATHER` changes have accumulated. Changes that were applied but not published before
+        the dispatch are read from the history.
 
         Raises:
             TypeError: `applied` is not a return value of `Store.apply`.
@@ -157,9 +157,9 @@ class Watches:
         """Start a watch, and return its ID.
 
         Args:
-            spec: The keys to watch and the options. If `from_revision` is not above the floor of
-                the history, or is beyond the next revision without `may_lag`, the first batch is
-                "lost".
+            spec: The keys to watch and the options. The first batch is "lost" if `from_revision` is
+                at or below `Store.floor`. That batch is also "lost" if `from_revision` is beyond
+                the next revision and `may_lag` is false.
             now: Seconds on the caller's clock.
             id: The ID to use, 0 or more; None for the next free ID.
 
@@ -208,10 +208,11 @@ class Watches:
 
         Args:
             query: The read to execute.
-            index: The index of an earlier result; any later change completes the wait. With -1, the
-                wait is ready immediately. If the store has not reached the index, the query waits
-                for the store to reach it, as in Consul. After restoring a backup, you should
-                therefore pass a `timeout` and continue from the index of the result.
+            index: The index of an earlier result. A change to a selected key after this index
+                completes the wait. With -1, the wait is ready immediately. If the store has not
+                reached the index, the query waits for the store to reach it, as in Consul. After
+                restoring a backup, you should therefore pass a `timeout` and continue from the
+                index of the result.
             now: Seconds on the caller's clock.
             timeout: Seconds after which the wait completes even without a change; 0 or more, or
                 None for no timeout.
@@ -332,8 +333,8 @@ class Watches:
                 watcher.mark = True
                 self._ready[id_] = None
             watcher.reported = False
-            # Use at least the next float after `now`: a shorter interval would fire again
-            # immediately.
+            # Set the deadline to at least the next float after `now`. Otherwise, a very short
+            # interval would round to zero and the timer would fire again immediately.
             self._arm(id_, max(self._now + interval, nextafter(self._now, inf)))
         self._drop_stale()
 
@@ -383,7 +384,7 @@ class Watches:
             for id_, watcher in self._all.items():
                 self._index.add(id_, watcher, watcher.spec)
         if self._reused != directories.reused:
-            # The directory numbers in these changes may have been reassigned since.
+            # The directory numbers in these changes may now belong to other directories.
             self._reused = directories.reused
             self._index.forget()
             self._distribute_by_name(changes, first)
@@ -427,7 +428,7 @@ class Watches:
                     ready[watcher.id] = None
 
     def _catch_up(self, first: int) -> None:
-        """Make all watches and waits check for changes after unpublished ones were compacted."""
+        """Recheck every watch and wait after the history discarded unpublished changes."""
         for id_, watcher in self._all.items():
             if isinstance(watcher, Wait):
                 if self._is_news(watcher):
@@ -476,7 +477,7 @@ class Watches:
         self._ready[wait.id] = None
 
     def _readable(self, spec: WatchSpec) -> tuple[Filter, bool]:
-        """Return a filter for the keys an actor may read, and whether it may watch at all."""
+        """Return a filter for the keys that `spec.actor` may read, and whether it may watch."""
         state, actor = self._store.state, spec.actor
         if isinstance(actor, Unrestricted) or not state.guarded:
             return None, True
@@ -522,7 +523,7 @@ class Watches:
         heappush(self._timers, (at, self._order, id_))
 
     def _drop_stale(self) -> None:
-        """Remove stale timers from the top of the heap, or all of them if there are many."""
+        """Remove stale timers from the top of the heap, or everywhere if most are stale."""
         timers, armed = self._timers, self._armed
         if len(timers) > 2 * len(armed) + 64:
             timers[:] = [timer for timer in timers if armed.get(timer[2]) == timer[1]]

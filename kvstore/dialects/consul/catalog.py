@@ -1,4 +1,4 @@
-r"""The nodes that sessions belong to, and their checks.
+r"""The catalog: the nodes that sessions belong to, and the health checks of those nodes.
 
 Each node is stored as a hidden key, "\0consul/nodes/NODE", so that all servers of the store have
 the same catalog.

@@ -41,7 +41,7 @@ class ConsulError(Exception):
 
 @attrs.frozen
 class KVPair:
-    """One entry. `value` is None if it is empty, or omitted from the response."""
+    """One entry. `value` is None if the stored value is empty or the response omits values."""
 
     key: str
     value: bytes | None
@@ -54,7 +54,7 @@ class KVPair:
 
 @attrs.frozen
 class SessionEntry:
-    """One session; `ttl` and `lock_delay` in seconds, 0 for no TTL."""
+    """One session. `ttl` and `lock_delay` are in seconds, and a `ttl` of 0 means no TTL."""
 
     id: str
     name: str
@@ -88,7 +88,7 @@ class TxnError:
 
 @attrs.frozen
 class TxnAnswer:
-    """A transaction's results or its errors, never both. It is false after a rollback."""
+    """A transaction's results or its errors, never both. The object is falsy if it has errors."""
 
     results: tuple[KVPair, ...] = ()
     errors: tuple[TxnError, ...] = ()

@@ -111,7 +111,8 @@ class Consul(Sessions):
     ) -> bool:
         """Delete a key, or with `recurse` all keys with that prefix; return True on success.
 
-        Deleting an absent key succeeds, regardless of `cas`. A `cas` of 0 never deletes.
+        Deleting an absent key succeeds, regardless of `cas`. If the key exists and `cas` is 0, the
+        key is not deleted.
 
         Raises:
             ConsulError: `key` is empty, parameters conflict, or the token lacks permission.
@@ -152,11 +153,11 @@ class Consul(Sessions):
 
         Args:
             key: The key, or the prefix.
-            index: The index of an earlier response; if it is below 1, the query is ready
+            index: The index of an earlier response. If `index` is below 1, the query is ready
                 immediately.
             now: Seconds on the caller's monotonic clock.
             recurse: Whether `key` is a prefix.
-            wait: Timeout in seconds, capped at 600 as in Consul. The caller adds any jitter.
+            wait: Timeout in seconds, capped at 600 as in Consul. This method adds no jitter.
 
         Raises:
             ConsulError: `key` is empty.

@@ -34,15 +34,17 @@ class Sessions(Calls):
         """Create a session, and return its ID.
 
         Args:
-            node: The session's node. Once any node is registered, this node must be registered too,
-                with `checks`.
+            node: The node that the session belongs to. Once any node is registered, this node and
+                all of `checks` must be registered too.
             name: A human-readable name.
-            checks: Names of the node's checks; the session ends if one becomes critical.
+            checks: Names of the node's health checks. The session ends if any of these checks
+                becomes critical.
             behavior: The action to take on the session's locked keys when the session ends:
                 "release" or "delete".
-            ttl: Seconds that the session lasts without renewal: 10 to 86,400, or 0 for no expiry.
+            ttl: The session TTL in seconds: 10 to 86,400, or 0 for no expiry. As in Consul, a
+                session that is not renewed expires after twice its TTL.
             lock_delay: Seconds for which the session's keys cannot be locked after the session
-                ends; at most 60.
+                ends. The value is capped at 60.
             now: The proposer's time in milliseconds.
 
         Raises:
@@ -83,7 +85,7 @@ class Sessions(Calls):
         return session
 
     def session_info(self, id: str) -> SessionEntry | None:  # noqa: A002
-        """Return a session, or None."""
+        """Return the session with this ID, or None if the session does not exist."""
         session = self.store.session(id)
         return None if session is None else _entry(session)
 
@@ -97,7 +99,7 @@ class Sessions(Calls):
     def register(
         self, node: str, *, checks: Sequence[str] = ("serfHealth",), now: int | None = None
     ) -> None:
-        """Register a node with passing checks.
+        """Register a node with the health checks `checks`, and mark each check as passing.
 
         After the first registration, every new session requires a registered node.
 
@@ -107,11 +109,11 @@ class Sessions(Calls):
         self._expect(PutOk, registration(node, dict.fromkeys(checks, True)), now)
 
     def check_passing(self, node: str, check: str, *, now: int | None = None) -> None:
-        """Record that a check of a registered node passes."""
+        """Mark a health check as passing. The call has no effect if the node is not registered."""
         self._note_check(node, check, passes=True, now=now)
 
     def check_critical(self, node: str, check: str, *, now: int | None = None) -> tuple[str, ...]:
-        """Mark a check as critical and end the sessions that depend on it; return their IDs."""
+        """Mark a check as critical and end its dependent sessions; return the session IDs."""
         self._note_check(node, check, passes=False, now=now)
         return self._expect(CloseOk, Invalidate((f"check:{node}/{check}",)), now).sessions
 

@@ -76,8 +76,8 @@ _OPERATIONS: Final[Mapping[Verb, Callable[[KVOp], Operation]]] = {
 }
 
 
-# This check always fails, because no key has this name. The other operations still run and report
-# their errors.
+# This check always fails, because no key has this name. It replaces a malformed operation, so that
+# the other operations still run and report their errors.
 _NEVER: Final = Check("\0consul/never")
 
 
@@ -92,7 +92,7 @@ def operation(op: KVOp) -> Operation:
 
 
 def _fault(op: KVOp) -> str | None:
-    """Return an operation's error that does not depend on the store's contents, or None."""
+    """Return the error message for an unknown verb or a missing session; otherwise None."""
     if op.verb not in _OPERATIONS:
         return f'unknown KV verb "{op.verb}"'
     return "missing session" if op.verb in ("lock", "unlock") and not op.session else None
@@ -108,7 +108,7 @@ def request_size(operations: Sequence[KVOp]) -> int:
 
 
 def _size(op: KVOp) -> int:
-    # {"KV":{"Verb":"set","Key":"a"}}, and every field that is not at its default.
+    # Count {"KV":{"Verb":"set","Key":"a"}}, plus every field that has a non-default value.
     size = (
         len('{"KV":{"Verb":"","Key":""}}') + len(op.verb) + len(op.key.encode("utf-8", "replace"))
     )

@@ -10,15 +10,15 @@ HTTP or gRPC.
 >>> etcd.txn(TxnRequest((unchanged,), success=(PutRequest(b"config", b"v2"),))).succeeded
 True
 
-With `CONFIG`, the store permanently numbers revisions consecutively, as etcd does, instead of using
-log indexes (`Config.counted_from`). A store created with another configuration switches to
-consecutive revisions at the dialect's first write, continuing above its existing indexes.
+A store created with `CONFIG` numbers revisions consecutively, as etcd does, instead of using log
+indexes (see `Config.counted_from`). A store created with another configuration switches permanently
+to consecutive revisions at the dialect's first write, and continues above its existing indexes.
 
 The dialect differs from etcd 3.4 in these ways:
 
 - compacting at revision 1 discards nothing and may be repeated; etcd allows it once;
-- a watch that starts at the compacted revision reports a deletion made at that revision, which etcd
-  loses;
+- a watch that starts at the compacted revision reports a deletion made at that revision; etcd omits
+  that deletion;
 - sorting keeps equal values in key order; in etcd their order is undefined;
 - a watch that starts at a future revision gets no progress notification before that revision, as in
   etcd 3.5;

@@ -59,7 +59,8 @@ def error_of(kind: type[Refusal]) -> EtcdError:
 def accepted(result: Result) -> Result:
     """Return a successful result unchanged, or raise etcd's error for a refusal.
 
-    A refusal that etcd does not have, such as an exceeded store quota, keeps the store's message.
+    If etcd has no equivalent of the refusal, as for an exceeded store quota, the error contains the
+    store's message.
     """
     if not isinstance(result, Refusal):
         return result
@@ -94,7 +95,7 @@ def key_value(entry: Entry) -> KeyValue:
 
 
 def event_of(event: Event, *, previous: bool = True) -> WatchEvent:
-    """Return a change in etcd's form, with the previous entry if the event has one."""
+    """Return an event in etcd's form. If `previous` is true, include any previous entry."""
     before = None
     if previous and event.previous is not None:
         before = key_value(event.previous)
@@ -136,8 +137,8 @@ def delete_range_response(result: DeleteOk, revision: int) -> DeleteRangeRespons
 def txn_response(request: TxnRequest, result: TxnOk, before: int, after: int) -> TxnResponse:
     """Return the response to a transaction.
 
-    Each nested response has the revision at which its operation ran: `before` until an operation
-    changes something, and `after` from then on.
+    Each nested response has the revision at which its operation ran. That revision is `before`
+    until an operation changes a key, and `after` for that operation and all later operations.
 
     Args:
         request: The transaction.

@@ -49,8 +49,8 @@ def command_of(request: RequestOp, compacted: int = 0) -> Operation:
 
     Args:
         request: A request that `requests.check` accepts.
-        compacted: The compacted revision. A read of an earlier revision is converted to a read that
-            the store refuses.
+        compacted: etcd's compacted revision. A read of an earlier revision is converted to a read
+            of revision 0, which the store refuses as compacted.
     """
     match request:
         case RangeRequest():

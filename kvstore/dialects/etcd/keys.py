@@ -28,7 +28,8 @@ def to_text(key: bytes) -> str:
 def to_bytes(key: str) -> bytes:
     """Return etcd's key for a store key: the inverse of `to_text`.
 
-    A key from another writer that contains code points above 255 is returned as UTF-8.
+    If code outside the dialect wrote a key with code points above 255, the key is returned as
+    UTF-8.
     """
     try:
         plain = key.encode("latin-1")

@@ -68,7 +68,7 @@ class KeyValue:
 
 @attrs.frozen
 class RangeRequest:
-    """Read `key`, or the range [`key`, `range_end`); a `range_end` of one NUL means no end."""
+    """Read `key`, or the range [`key`, `range_end`). A NUL `range_end` means no upper bound."""
 
     key: bytes
     range_end: bytes = b""
@@ -86,7 +86,7 @@ class RangeRequest:
 
 @attrs.frozen
 class PutRequest:
-    """Write `key`. Without `lease` or `ignore_lease`, the key is detached from its lease."""
+    """Write `key`. If neither `lease` nor `ignore_lease` is set, the key loses its lease."""
 
     key: bytes
     value: bytes = b""
@@ -130,7 +130,7 @@ RequestOp: TypeAlias = RangeRequest | PutRequest | DeleteRangeRequest | TxnReque
 
 @attrs.frozen
 class WatchCreateRequest:
-    """Watch `key` or a range from `start_revision` on; 0 means from the next change."""
+    """Watch `key` or a range from `start_revision`. Revision 0 reports only new changes."""
 
     key: bytes
     range_end: bytes = b""
@@ -146,7 +146,11 @@ class WatchCreateRequest:
 
 @attrs.frozen
 class RangeResponse:
-    """`count` ignores the limit and filters; `more` is true if the limit truncated `kvs`."""
+    """The response to a `RangeRequest`.
+
+    `count` is the number of keys in the range, regardless of the limit and the filters. `more` is
+    true if the limit truncated `kvs`.
+    """
 
     revision: int
     kvs: tuple[KeyValue, ...] = ()
@@ -156,7 +160,11 @@ class RangeResponse:
 
 @attrs.frozen
 class PutResponse:
-    """`prev_kv` is the previous entry, if it was requested and the key existed."""
+    """The response to a `PutRequest`.
+
+    `prev_kv` is the previous entry if the request set `prev_kv` and the key existed; otherwise
+    None.
+    """
 
     revision: int
     prev_kv: KeyValue | None = None
@@ -164,7 +172,7 @@ class PutResponse:
 
 @attrs.frozen
 class DeleteRangeResponse:
-    """`deleted` is the number of keys that were deleted."""
+    """The response to a `DeleteRangeRequest`. `deleted` is the number of deleted keys."""
 
     revision: int
     deleted: int = 0
@@ -173,9 +181,10 @@ class DeleteRangeResponse:
 
 @attrs.frozen
 class TxnResponse:
-    """The responses to the executed branch. It is true only if the comparisons succeeded.
+    """The response to a `TxnRequest`, with a response for each operation of the executed branch.
 
-    As in etcd, the response of a nested transaction has revision 0.
+    The object is truthy only if all comparisons succeeded. As in etcd, the response of a nested
+    transaction has revision 0.
     """
 
     revision: int
@@ -198,7 +207,7 @@ class CompactionResponse:
 
 @attrs.frozen
 class LeaseGrantResponse:
-    """The lease, with the TTL in seconds that was actually granted."""
+    """The response to a lease grant: the lease ID and the granted TTL in seconds."""
 
     revision: int
     id: int
@@ -214,7 +223,7 @@ class LeaseRevokeResponse:
 
 @attrs.frozen
 class LeaseKeepAliveResponse:
-    """`ttl` is the lease's full TTL; 0 for an unknown lease."""
+    """The response to a renewal. `ttl` is the granted TTL in seconds, or 0 for an unknown lease."""
 
     revision: int
     id: int
@@ -223,7 +232,7 @@ class LeaseKeepAliveResponse:
 
 @attrs.frozen
 class LeaseTimeToLiveResponse:
-    """`ttl` is the remaining time in whole seconds; -1 for an unknown lease."""
+    """The response to a TTL query. `ttl` is the remaining seconds, or -1 for an unknown lease."""
 
     revision: int
     id: int
@@ -242,7 +251,7 @@ class LeaseLeasesResponse:
 
 @attrs.frozen
 class WatchEvent:
-    """A change to a key. For a deletion, `kv` has only the key and its revision."""
+    """A change to a key. For a deletion, only `key` and `mod_revision` of `kv` are set."""
 
     type: EventType
     kv: KeyValue
@@ -251,7 +260,7 @@ class WatchEvent:
 
 @attrs.frozen
 class WatchResponse:
-    """A watch response: creation, changes, progress (no events), or cancellation."""
+    """A response that reports a watch's creation, events, progress or cancellation."""
 
     revision: int
     watch_id: int = 0

@@ -20,7 +20,8 @@ from kvstore.dialects.etcd.messages import (
 )
 from kvstore.dialects.etcd.sizes import LOG_OVERHEAD, request_size
 
-#: Maximum number of operations or comparisons in a transaction; nested ones share the limit.
+#: Maximum number of operations or comparisons in a transaction. A nested transaction may use only
+#: the part of the limit that its enclosing transactions have not used.
 OPERATIONS_MAX: Final = 128
 
 #: Maximum size of a write in etcd's log, in bytes.
@@ -38,8 +39,9 @@ _Range = tuple[str, str | None]
 def sorts_first_keys_only(request: RangeRequest) -> bool:
     """Return whether etcd applies the limit before it sorts.
 
-    etcd does so if the request has a sort target but no sort order and no filters. It then reads
-    one key more than the limit, in key order, and sorts only those keys.
+    etcd applies the limit first if the request has a limit and a sort target other than the key,
+    but no sort order and no filters. etcd then reads `limit + 1` keys in key order, and sorts only
+    those keys.
     """
     return (
         request.limit > 0
@@ -100,7 +102,7 @@ def _check_txn(request: TxnRequest, budget: int) -> None:
 
 
 def only_reads(request: RequestOp) -> bool:
-    """Return whether a request bypasses etcd's log, and therefore the size limit on writes."""
+    """Return whether etcd treats a request as a read, which the write size limit exempts."""
     if isinstance(request, TxnRequest):
         return all(isinstance(op, RangeRequest) for op in (*request.success, *request.failure))
     return isinstance(request, RangeRequest)

@@ -5,8 +5,8 @@ messages match etcd 3.4; the package docstring lists the differences. Time advan
 (milliseconds) of each request, and leases expire in `tick`.
 
 All the state that etcd replicates is in the store. The store numbers revisions consecutively, and
-the compacted revision is one above the floor of its history. Several `Etcd` objects on one store,
-on its replicas or on a restored copy therefore respond identically.
+etcd's compacted revision is `Store.floor + 1`. Several `Etcd` objects therefore respond
+identically, whether they share one store or use replicas or restored copies of that store.
 """
 
 from __future__ import annotations
@@ -96,8 +96,8 @@ class Etcd:
             configuration switches to consecutive revisions at the first write through an `Etcd`.
         lease_ttl_min: Minimum lease TTL in seconds, 1 or more. A shorter TTL is raised to this
             value.
-        progress_interval: Milliseconds after which an idle watch reports progress, if it set
-            `progress_notify`; 1 or more.
+        progress_interval: Milliseconds after which an idle watch that was created with
+            `progress_notify` reports progress; 1 or more.
         max_txn_ops: Maximum number of operations in a transaction, like etcd's `--max-txn-ops`.
         max_request_bytes: Maximum size of a write, like etcd's `--max-request-bytes`; at most
             2**30.
@@ -160,7 +160,8 @@ class Etcd:
     def select(self, request: RangeRequest) -> RangeOk:
         """Read keys like `range`, but return the store's result, which is cheaper to build.
 
-        The caller must handle `count_only`, and a sort target without a sort order.
+        This method does not fully apply `count_only`, or a `sort_target` without a `sort_order`.
+        The caller must apply those options to the result, as `range_response` does.
 
         Raises:
             EtcdError: In the same cases as `range`.
@@ -178,7 +179,8 @@ class Etcd:
         """
         requests.check(request, self.max_txn_ops, self.max_request_bytes)
         if request.lease and self.store.session(session_of(request.lease)) is None:
-            # A single write checks the lease first; in a transaction the key is checked first.
+            # As in etcd, a standalone put checks the lease before the key; a transaction checks the
+            # key first.
             raise error_of(NoSession)
         return put_response(accepted(self._apply(command_of(request), now)), self.revision)
 
@@ -317,7 +319,7 @@ class Etcd:
         self._hub.pass_time(now)
 
     def replace_store(self, store: Store) -> None:
-        """Switch to a copy of the store, such as a restored snapshot; watches miss no change."""
+        """Switch to a copy of the store, such as a restored snapshot, and resume the watches."""
         self.store = store
         self._hub.replace(store)
 

@@ -22,7 +22,7 @@ from kvstore.dialects.etcd.messages import (
     TxnRequest,
 )
 
-#: Bytes that etcd adds to a write in its log: the kind of request, its length, a header.
+#: Bytes that etcd adds to a write in its log: the request's type and length, and a header.
 LOG_OVERHEAD: Final = 1 + 14
 
 # The members of enumerations whose number is 0, the default.

@@ -1,8 +1,8 @@
 """etcd's watch streams, which report each change once and in order.
 
-A watch costs nothing while none of its keys changes, however many streams exist, because all
-streams of a server share one hub. Unreported changes stay in the store's history, and the watch
-also queues up to `PENDING_MAX` of them, so that a compaction does not lose them.
+All streams of a server share one hub, so a watch uses no CPU time while none of its keys changes,
+regardless of the number of streams. Unreported changes stay in the store's history. Each watch also
+queues up to `PENDING_MAX` unreported changes, so that a compaction does not lose them.
 
 Source: etcd server/etcdserver/api/v3rpc/watch.go, mvcc/watchable_store.go.
 """
@@ -32,7 +32,7 @@ BATCH_REVISIONS: Final = 1000
 #: cancelled.
 PENDING_MAX: Final = 10_000
 
-#: Milliseconds after which an idle watch reports progress, if it set `progress_notify`.
+#: Milliseconds after which an idle watch that was created with `progress_notify` reports progress.
 PROGRESS_INTERVAL: Final = 600_000
 
 #: The watch ID in responses that belong to no watch: a rejected watch request, or a progress
@@ -69,7 +69,7 @@ class WatchHub:
         self.store = store
         self.watches = Watches(store)
         self._streams: WeakValueDictionary[int, WatchStream] = WeakValueDictionary()
-        # The history's sequence number and the time when changes were last dispatched.
+        # The history's sequence number and the time at the last dispatch of changes.
         self._seen: tuple[int, float] | None = None
         self._time: float | None = None
 
@@ -83,24 +83,24 @@ class WatchHub:
         return min(self.store.clock / 1000 if self._time is None else self._time, TIME_MAX)
 
     def pass_time(self, now: float) -> None:
-        """Set the local time. The store's clock cannot be used, as it advances only on writes."""
+        """Set the local time in seconds. Unlike the store's clock, it advances without writes."""
         self._time = now
 
     def begin(self, stream: WatchStream, spec: WatchSpec) -> int:
-        """Start a watch for a stream; return its number."""
+        """Start a watch for a stream, and return its number, which is unique within the hub."""
         number = self.watches.watch(spec, self.now)
         self._streams[number] = stream
         self._seen = None
         return number
 
     def end(self, numbers: Iterable[int]) -> None:
-        """End watches."""
+        """Cancel the watches with these numbers."""
         for number in tuple(numbers):
             self.watches.cancel(number)
             self.forget(number)
 
     def forget(self, number: int) -> None:
-        """Release a watch that has ended."""
+        """Remove the hub's record of a watch that has already ended."""
         del self._streams[number]
 
     def distribute(self) -> tuple[WatchStream, ...]:
@@ -121,7 +121,7 @@ class WatchHub:
         return tuple(found)
 
     def replace(self, store: Store) -> None:
-        """Switch to another copy of the store, which has the same changes and later ones."""
+        """Switch to another copy of the store, which must have all changes of the current store."""
         streams = dict.fromkeys(self._streams.values())
         reached = {
             number: self.watches.progress(number) for stream in streams for number in stream.numbers
@@ -137,15 +137,15 @@ class WatchStream:
 
     Args:
         store: The store to watch.
-        revisions: Ignored; accepted for compatibility, like `answers` and `compacted`.
-        answers: Ignored.
-        compacted: Ignored.
-        progress_interval: Seconds after which an idle watch reports progress, if it set
-            `progress_notify`.
+        revisions: Ignored; accepted for backward compatibility.
+        answers: Ignored; accepted for backward compatibility.
+        compacted: Ignored; accepted for backward compatibility.
+        progress_interval: Seconds after which an idle watch that was created with `progress_notify`
+            reports progress.
         hub: The hub to share with other streams on the store; by default, a new hub.
 
     Attributes:
-        ready: The numbers of watches that have something to report.
+        ready: The hub's numbers for the watches of this stream that have something to report.
     """
 
     def __init__(
@@ -161,7 +161,8 @@ class WatchStream:
         self._progress_interval = progress_interval
         self._hub = WatchHub(store) if hub is None else hub
         self.ready: dict[int, None] = {}
-        # The watches by their numbers in `_hub`, and those numbers by watch ID in the stream.
+        # `_watches` maps the hub's number to a watch; `_numbers` maps a watch ID to the hub's
+        # number.
         self._watches: dict[int, _Watch] = {}
         self._numbers: dict[int, int] = {}
         self._waiting: deque[WatchResponse] = deque()
@@ -174,7 +175,7 @@ class WatchStream:
         return tuple(self._watches)
 
     def close(self) -> None:
-        """End all watches, without responses. Responses that are already queued can be polled."""
+        """Cancel all watches without queuing responses. Queued responses can still be polled."""
         self._is_closed = True
         self._hub.end(self._watches)
         self._watches.clear()
@@ -228,7 +229,7 @@ class WatchStream:
     def cancel(self, watch: int, *, is_denied: bool = False) -> None:
         """Cancel a watch. The confirmation is queued after the watch's pending changes.
 
-        An unknown watch gets no response.
+        If the stream has no watch with this ID, no response is queued.
 
         Args:
             watch: The watch ID.
@@ -245,8 +246,8 @@ class WatchStream:
     def progress(self) -> None:
         """Request a progress notification, which follows all changes up to the current revision.
 
-        There is no response while a watch waits for a later start revision, because a client would
-        resume that watch from the reported revision.
+        No response is queued while any watch of the stream waits for a future start revision.
+        Otherwise, a client that reconnects would resume that watch from the reported revision.
 
         Raises:
             ValueError: The stream is closed.
@@ -298,7 +299,7 @@ class WatchStream:
 
     @property
     def _compacted(self) -> int:
-        """The first revision that a watch may begin with, 0 before the first compaction."""
+        """The lowest valid start revision of a watch, or 0 before the first compaction."""
         floor = self._hub.store.floor
         return floor + 1 if floor else 0
 
@@ -350,7 +351,7 @@ class WatchStream:
         found: list[tuple[int, WatchResponse]] = []
         for number in ready:
             found += self._responses(number, self._watches[number])
-        # All watches report a revision before any reports the next.
+        # Sort by revision, so that all watches report a revision before any reports the next.
         found.sort(key=lambda pair: pair[0])
         self._waiting += [response for _, response in found]
         return bool(ready)

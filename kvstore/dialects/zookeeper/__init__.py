@@ -12,10 +12,11 @@ The dialect differs from ZooKeeper 3.8 in these ways:
 - sessions, containers and TTL nodes expire exactly at their deadline, not at the next tick or
   minute;
 - versions and sequence numbers keep increasing, whereas ZooKeeper's wrap at 31 bits;
-- `version` counts at most 524,287 repeated writes to a node, that is, writes after the first in the
-  same transaction;
+- a node's `version` counts at most 524,287 repeated writes; a repeated write is a second or later
+  write to the node in one transaction;
 - timestamps stop advancing after the year 2527;
-- changes that other code makes to the store are reported by their net effect, once for each node;
+- changes that code outside the dialect makes to the store trigger watches according to the net
+  effect of each command on each node;
 - for nodes more than 30 levels deep, `pzxid` depends on the store's retained history.
 """
 

@@ -58,7 +58,7 @@ class Draft:
         extended_types: Whether nodes may have a time to live.
 
     Attributes:
-        events: The events for watches, in order.
+        events: The watch events that the requests so far have produced, in order.
     """
 
     def __init__(self, store: Store, session: int, time: int, *, extended_types: bool) -> None:
@@ -74,7 +74,7 @@ class Draft:
         self.events: list[WatchedEvent] = []
 
     def run(self, request: Request) -> Result:
-        """Add a request; return its result.
+        """Apply a request to the draft, and return the request's result.
 
         Raises:
             ZookeeperError: The request failed; the draft must not be used again.
@@ -178,7 +178,7 @@ class Draft:
         return node
 
     def _put_parent(self, path: str, parent: Node, more: int) -> None:
-        """Update a parent's stat for one added or removed child."""
+        """Update the stat of `parent` after a child was added (`more=1`) or removed (-1)."""
         stat = attrs.evolve(
             parent.stat,
             cversion=parent.stat.cversion + 1,

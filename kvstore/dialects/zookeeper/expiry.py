@@ -1,7 +1,8 @@
 """Tracks the containers and TTL nodes that may be due for deletion.
 
 Candidates are found from the store's changes, so a tick spends no time on nodes that are not due.
-If this module missed changes that other code made, all containers and TTL nodes are checked once.
+If `Expiry` was not notified of some changes to the store, it checks all containers and TTL nodes
+once.
 
 Source: ZooKeeper ContainerManager.java (getCandidates).
 """
@@ -37,7 +38,7 @@ class Expiry:
         is_empty = not expiring(store)
         self._noticed = store.state.tree.history.sequence if is_empty else None
         self._suspects: set[str] = set()
-        # When each TTL node expires, unless its data is set before then.
+        # A heap of the times at which TTL nodes expire, unless their data is set before then.
         self._deadlines: list[tuple[int, str]] = []
 
     def notice(self, applied: Applied) -> None:
@@ -89,7 +90,7 @@ class Expiry:
         return due
 
     def _is_over(self, path: str, time: int) -> bool:
-        """Return whether a node has expired; if not, record when it may expire."""
+        """Return whether a node has expired. Record the deadline of an unexpired TTL node."""
         lasts = lifetime(self._store, path)
         if not lasts or has_children(self._store, path):
             # Deleting the node's last child adds the node to `_suspects` again.

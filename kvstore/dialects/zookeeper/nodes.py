@@ -3,16 +3,16 @@
 A node is stored as several keys, chosen so that the store itself maintains every field of
 ZooKeeper's stat, including when sessions end, on replicas and in snapshots. For the node /a/b:
 
-- "/a/b" holds only the data, so that the other dialects can read it unchanged. The key changes only
-  when the data is set. Its create and mod revisions are czxid and mzxid, and its version counts the
-  transactions that set the data. For its flags, see `_flags`. An ephemeral node's key is owned by
-  its session.
+- "/a/b", the data key, holds only the data, so that the other dialects can read the data unchanged.
+  The key changes only when the data is set. The key's create and mod revisions are czxid and mzxid,
+  and its version counts the transactions that set the data. `_flags` describes the key's flags. The
+  data key of an ephemeral node is owned by the node's session.
 - "/a//b", the birth key, is written once when the node is created, and is deleted with the node.
-  The keys below "/a//" are therefore the children of /a, and the last change among them is pzxid.
-  The birth key holds ctime and the lifetime. It has the same owner as the data key, so both are
-  deleted when the owning session ends.
-- "/a/b//" exists once the node has had a child. Its flags count all children ever created. This is
-  ZooKeeper's hidden counter, which numbers sequential nodes and determines cversion.
+  The keys below "/a//" therefore represent the children of /a, and the revision of their last
+  change is the pzxid of /a. The birth key holds ctime and the lifetime. The birth key has the same
+  owner as the data key, so both are deleted when the owning session ends.
+- "/a/b//" exists once the node has had a child. The key's flags count all children ever created.
+  This count is ZooKeeper's hidden counter, which numbers sequential nodes and determines cversion.
 - "expiring/a/b" lists the node as a container or TTL node, so that a tick can find it.
 
 No path contains an empty name, so none of these keys collides with another node's data key.
@@ -35,7 +35,8 @@ from kvstore.entry import FLAGS, KEY, LOCK_AND_TTL, OWNER, VALUE
 from kvstore.keys import prefix_end
 from kvstore.store import Store
 
-#: The lifetime of a container. Other lifetimes are TTLs in milliseconds; 0 means no expiry.
+#: The `lifetime` value that marks a container. A positive lifetime is a TTL in milliseconds, and 0
+#: means no expiry.
 CONTAINER: Final = -1
 
 #: Maximum TTL, in milliseconds.
@@ -49,8 +50,8 @@ ROOT: Final = "/"
 # The value of a birth key: ctime and lifetime.
 _BIRTH: Final = struct.Struct(">qq")
 
-# The flags of a data key hold 1 bit for null data, 19 bits for the versions that the store did not
-# count, and 44 bits for mtime.
+# The flags of a data key hold 1 bit for null data, 19 bits for the version increments that the
+# store did not count (see `_flags`), and 44 bits for mtime.
 _EXTRA_MAX: Final = 2**19 - 1
 _TIME_MAX: Final = 2**44 - 1
 
@@ -71,7 +72,7 @@ class Node:
         data: The node's data, or None for ZooKeeper's null.
         stat: The node's metadata, as ZooKeeper reports it.
         lifetime: `CONTAINER`, a TTL in milliseconds, or 0 for no expiry.
-        writes: The node's version in the store; 0 if the node is not stored yet.
+        writes: The `version` of the node's data key in the store; 0 if the node is not stored yet.
     """
 
     data: bytes | None
@@ -136,7 +137,7 @@ def session_id(session: int) -> str:
 
 
 def session_number(session: str) -> int:
-    """Return the session number for a store session ID; 0 for sessions of other programs."""
+    """Return the session number for a store session ID; 0 if the ID is not 16 hex digits."""
     return int(session, 16) if _SESSION.fullmatch(session) else 0
 
 
@@ -282,9 +283,9 @@ def data_update(path: str, node: Node) -> Put:
 
 
 def stored_keys(path: str, node: Node) -> Iterator[tuple[str, bytes, int, int, int, int]]:
-    """Yield the keys that represent a persistent node with exactly its stat, for an import.
+    """Yield the keys to import so that a persistent node has exactly the stat `node.stat`.
 
-    Each key comes with its value, flags, create revision, mod revision and version.
+    Each item is (key, value, flags, create revision, mod revision, version).
     """
     stat, writes = node.stat, node.stat.version % 2**32 + 1
     flags = min(max(stat.mtime, 0), _TIME_MAX) << 20 | (node.data is None)

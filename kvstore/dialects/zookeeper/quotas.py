@@ -1,7 +1,8 @@
 """ZooKeeper's quotas: limits on the number of nodes and bytes at and below a path.
 
-`/zookeeper/quota/PATH/zookeeper_limits` holds the limits, as a client wrote them. Its sibling
-`zookeeper_stats` always shows the current usage, regardless of what was written to it.
+`/zookeeper/quota/PATH/zookeeper_limits` holds the limits, as a client wrote them. A read of the
+sibling node `zookeeper_stats` always returns the current usage, regardless of the data that was
+written to that node.
 
 Source: ZooKeeper Quotas.java, StatsTrack.java, ZooKeeperServer.java (checkQuota).
 """
@@ -37,7 +38,7 @@ _PAIR: Final = re.compile(rb"([A-Za-z]+)=(-?[0-9]{1,19})(?![0-9])")
 
 
 def read_limits(data: bytes) -> dict[str, int]:
-    """Parse the limits that are set. `count` and `bytes` are soft limits.
+    """Parse the limits, omitting negative (unset) ones. `count` and `bytes` are soft limits.
 
     >>> read_limits(b"count=5,bytes=-1=;byteHardLimit=-1;countHardLimit=9")
     {'count': 5, 'countHardLimit': 9}
@@ -95,7 +96,7 @@ class Allowance:
             size_before: The size of the node's data before the request.
 
         Raises:
-            ZookeeperError: QuotaExceeded.
+            ZookeeperError: The request exceeds a hard limit (QuotaExceeded).
         """
         match request:
             case CreateRequest():
@@ -107,7 +108,7 @@ class Allowance:
                 self._add(request.path, 0, len(request.data or b"") - size_before)
 
     def _add(self, path: str, nodes: int, size: int) -> None:
-        """Count a change against the nearest path with limits; no other quota applies."""
+        """Count a change against the nearest quota at or above `path`; no other quota applies."""
         for limited in lineage(path):
             entry = None if limited == ROOT else self._store.get(f"{QUOTAS}{limited}{_LIMITS}")
             if entry is None:

@@ -150,8 +150,8 @@ class Zookeeper:
         timeout = max(least, min(timeout, most))
         command = SessionOpen(None, timeout, "delete", lock_delay=0)
         while isinstance(result := self.store.apply(command, now=now).result, SessionExists):
-            # Another program has used the ID derived from this index; the next index gives a new
-            # ID.
+            # The session ID derived from this index is already in use. Retry, because the next
+            # index gives a different ID.
             pass
         assert isinstance(result, SessionOk), result
         return Session(self, session_number(result.session.id))
@@ -177,11 +177,12 @@ class Zookeeper:
 
         Args:
             now: Milliseconds on the caller's clock.
-            wall: The time to compare with node timestamps, if `write` was called with `time`.
+            wall: The time in milliseconds to compare with node timestamps; the logical time if
+                None. Pass `wall` if you pass `time` to `write`.
             limit: The maximum number of nodes to delete. A later call deletes the rest.
 
         Returns:
-            The sessions that ended.
+            The IDs of the sessions that expired.
         """
         time = self.time(now)
         ended: list[int] = []
@@ -198,7 +199,7 @@ class Zookeeper:
         return tuple(ended)
 
     def publish(self, applied: Applied) -> None:
-        """Record a command that other code applied, and notify the watches of its changes."""
+        """Record a command applied directly to the store, and trigger the affected watches."""
         self._notice(applied)
         self.watches.fire(events_of(applied.events))
 
@@ -287,12 +288,12 @@ class Zookeeper:
     ) -> Stat | None:
         """Set a node's data as `write` does for one `SetDataRequest`, without a transaction.
 
-        This is the fast path for the most frequent write. It checks neither the packet size nor
-        ZooKeeper's quotas.
+        This method is the fast path for the most frequent write. The method checks neither the
+        packet size nor ZooKeeper's quotas.
 
         Returns:
             The new stat, or None if the node is absent or has a different version. If the result is
-            None, nothing has changed, and `write` produces the error.
+            None, nothing has changed, and the caller can call `write` to get the error.
 
         Raises:
             ZookeeperError: The data exceeds a limit of the store.
@@ -311,7 +312,7 @@ class Zookeeper:
 
 
 class Session:
-    """One client's session. After it ends, every method but `poll` raises SessionExpired.
+    """One client's session. Once the session ends, all methods but `poll` raise SessionExpired.
 
     There are no connections: a session is a handle, and its events are queued until they are
     polled.
@@ -328,7 +329,7 @@ class Session:
 
     @property
     def timeout(self) -> int:
-        """The session timeout in milliseconds; `ping` restarts it."""
+        """The session timeout in milliseconds. The timeout restarts at each `ping`."""
         session = self._zookeeper.store.session(session_id(self.id))
         if session is None:
             raise ZookeeperError(Code.SESSION_EXPIRED)
@@ -447,7 +448,7 @@ class Session:
         return tuple(path for path in paths if path.startswith(prefix_path))
 
     def sync(self, path: str) -> str:
-        """Return the path, which need not exist. The call never waits, as there is no replica lag.
+        """Return `path`, which need not exist. The call never waits, because there is no lag.
 
         Raises:
             ZookeeperError: BadArguments.

@@ -1,8 +1,8 @@
 """Counts the nodes at and below a path, and their bytes of data.
 
 The usage of a path is counted when it is first requested, and then updated from the store's
-changes. Tracking therefore costs nothing for other paths, and the usage is the same on all
-replicas.
+changes. Paths that were never requested are not tracked. The usage depends only on the store's
+contents, so it is the same on all replicas.
 
 Source: ZooKeeper DataTree.java (updateQuotaStat).
 """
@@ -31,7 +31,7 @@ def lineage(path: str) -> Iterator[str]:
 
 
 class Usage:
-    """Tracks the number of nodes and bytes below the paths that were queried."""
+    """Tracks the number of nodes and bytes at and below each path that was passed to `of`."""
 
     def __init__(self, store: Store) -> None:
         self._store = store

@@ -130,7 +130,7 @@ class Stat:
 
 @attrs.frozen
 class CreateRequest:
-    """Create a node. `ttl` is in milliseconds, for the modes that have one."""
+    """Create a node. `ttl` is in milliseconds, and is valid only if `mode.has_ttl` is true."""
 
     path: str
     data: bytes | None = b""
@@ -168,7 +168,7 @@ Request: TypeAlias = CreateRequest | DeleteRequest | SetDataRequest | CheckVersi
 
 @attrs.frozen
 class CreateResult:
-    """The node was created, at this path."""
+    """The node was created. `path` includes any sequence number."""
 
     path: str
     stat: Stat
@@ -193,11 +193,12 @@ class CheckResult:
 
 @attrs.frozen
 class ErrorResult:
-    """The result of an operation in a failed transaction. An error result is false.
+    """The result of an operation in a failed transaction or multi-read. The object is falsy.
 
     Attributes:
-        code: The error of the operation that failed. Earlier operations, which were rolled back,
-            have `OK`; later ones, which were not tried, have `RUNTIME_INCONSISTENCY`.
+        code: The error of the operation that failed. In a transaction, earlier operations have `OK`
+            although they were rolled back. Later operations were not attempted, and have
+            `RUNTIME_INCONSISTENCY`.
     """
 
     code: Code
@@ -275,7 +276,7 @@ class AddWatchMode(IntEnum):
 
 
 class WatcherType(IntEnum):
-    """Which watches of a path to remove."""
+    """The kind of watch to remove from a path."""
 
     CHILDREN = 1
     DATA = 2

@@ -1,7 +1,7 @@
 """ZooKeeper's watches, and the pending events of each session.
 
 There are two tables: data watches and child watches. A session has at most one watch of each kind
-on a path, and setting it again replaces its mode. As in ZooKeeper 3.8, a read with a watch
+on a path, and setting the watch again replaces its mode. As in ZooKeeper 3.8, a read with a watch
 therefore turns a persistent watch on the same path into a one-time watch (ZOOKEEPER-4466).
 
 Source: ZooKeeper WatchManager.java (triggerWatch), DataTree.java.
@@ -89,8 +89,9 @@ class Watches:
 
     Attributes:
         audience: An optional callback that is called once for every event, in order. The callback
-            returns a predicate that selects the sessions that may receive the event, or None to
-            allow all. A one-time watch ends even if its event is withheld.
+            returns either a predicate that selects the sessions that may receive the event, or None
+            to allow all sessions. A one-time watch is removed even if the predicate withholds its
+            event.
     """
 
     def __init__(self) -> None:
