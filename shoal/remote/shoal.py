@@ -103,7 +103,7 @@ class ShoalServers(ShoalStore, RemoteStore):
         return await self.run(super().send_write(request))
 
     async def skip_lost_revisions(self) -> list[str]:
-        """Advance the store's revision beyond every revision of any cluster that it replaces.
+        """Advance the store's revision beyond every revision of a cluster that it replaces.
 
         Returns:
             The names of the servers that prevent the change, because they are unreachable or run a

@@ -1,4 +1,4 @@
-"""The checks of a `Cluster`, which assert common invariants in one line each.
+"""The checks of a `Cluster`, each of which asserts a common invariant with one call.
 
 The checks raise `AssertionError` explicitly, so they also work under `python -O`.
 """
@@ -38,7 +38,8 @@ class Checks:
         self._world = world
         self._trace = world.trace
         self._recorder = Recorder()
-        #: The number of printed lines when `run` returned; the programs keep running afterwards.
+        #: The number of lines that had been printed when `run` returned. The programs keep running,
+        #: and may print more lines afterwards.
         self._in_time: int | None = None
 
     def found(self, pattern: str, *, groups: bool = False) -> list[Any]:
@@ -51,7 +52,7 @@ class Checks:
         return _Found(pattern, self.printed, groups=groups)
 
     def check_once(self, pattern: str, *, of: Iterable[object] | None = None) -> None:
-        r"""Assert that no value of a pattern is printed twice, and that at least one is printed.
+        r"""Assert that no value of a pattern is printed twice, and that some value is printed.
 
         Args:
             pattern: Matches a completed job, such as `r"does job (\d+)"`.
@@ -74,14 +75,14 @@ class Checks:
         timeout: float | None = None,
         within: float = 30.0,
     ) -> None:
-        r"""Assert that nothing acknowledged is lost: every value of the pattern still exists.
+        r"""Assert that no acknowledged value is lost: each printed value must occur in `among`.
 
         Lines that are printed after `cluster.run` has returned are ignored.
 
         Args:
             pattern: Matches an acknowledgement, such as `r"accepts (\S+)"`.
-            among: The values that exist, such as `cluster.found(r"ships (\S+)")`. By default, the
-                keys of the store once all replicas agree.
+            among: The values that exist, such as `cluster.found(r"ships (\S+)")`. The default is
+                the store's keys, which are read once all replicas agree.
             timeout: Virtual seconds to wait for the last values to appear; 30 by default.
             within: An alias of `timeout`.
         """
@@ -125,7 +126,8 @@ class Checks:
 
         Args:
             pattern: Matches a line that shows progress, such as `"does job"`.
-            timeout: Virtual seconds after the end of the last fault.
+            timeout: The virtual seconds after the end of the last fault within which the line must
+                be printed.
             every_host: Require such a line from every host, not only from one.
         """
         world = self._world
@@ -151,19 +153,20 @@ class Checks:
     def check_one_holder(self, begins: str, ends: str, *, step: float = 0.0) -> None:
         r"""Assert mutual exclusion: no two processes hold the same resource at the same time.
 
-        A process holds something from a line that matches `begins` until a line that matches
+        A process holds a resource from a line that matches `begins` until a line that matches
         `ends`, or until the process dies. Time during which the process is paused is excluded. The
-        first 0.1 s after a pause is also excluded, because the process cannot yet know that it has
-        lost a lock. If the patterns have a group, the threads and tasks of one process are also
-        checked.
+        first 0.1 s of a hold and the first 0.1 s after a pause are also excluded, because the
+        process cannot yet know that it has lost a lock. If the patterns have a group, the threads
+        and tasks of one process are also checked.
 
         Args:
-            begins: Matches the start, such as `r"leads (\w+)"` or `"leads"`. A group must capture
-                the resource, not the holder.
-            ends: Matches the end. Print that line before the lock is released, in a `finally` block
-                inside the lock's block, because the block is cancelled when the lock is lost.
-            step: For a program that checks `lock.is_held` before each step and is not cancelled:
-                the duration of the longest step, which may overlap the next holder.
+            begins: Matches the line that starts a hold, such as `r"leads (\w+)"` or `"leads"`. A
+                group must capture the resource, not the holder.
+            ends: Matches the line that ends a hold. Print that line before the lock is released, in
+                a `finally` block inside the lock's block, because the block is cancelled when the
+                lock is lost.
+            step: Seconds by which two holds may overlap. If the program is not cancelled but checks
+                `lock.is_held` before each step, pass the duration of its longest step.
 
         Raises:
             ValueError: `begins` matches the name of the holder instead of the resource.
@@ -191,7 +194,7 @@ class Checks:
         Pauses are treated as in `check_one_holder`.
 
         Args:
-            most: The limit.
+            most: The maximum number of concurrent activities.
             begins: Matches the start of one activity, such as `r"begins (\w+)"`. Without a group,
                 each process counts at most once.
             ends: Matches the end of the same activity.
@@ -212,7 +215,7 @@ class Checks:
             await cluster.call(Read("stock"), shop.read_stock())
 
         Args:
-            request: The operation in the terms of the model; see `kvstore.testing`.
+            request: The operation as an input of the linearizability model; see `kvstore.testing`.
             work: Performs the operation and returns its result. If `work` raises, the operation may
                 or may not have taken effect.
         """
@@ -247,7 +250,7 @@ class Checks:
         return holders
 
     def _lines(self, pattern: str, value: str | None = None) -> list[Event]:
-        """Return the printed lines that match a pattern, optionally with one value only."""
+        """Return the printed lines that match `pattern` and, if given, have the value `value`."""
         return [
             line
             for line in self._trace.of(Kind.STDOUT)
@@ -291,7 +294,7 @@ class _Found(list[Any]):
         self._pattern, self._lines = pattern, lines
 
     def values(self) -> list[str]:
-        """Return the values again, including those in lines that have been printed since."""
+        """Return the pattern's current values, including matches in lines printed since."""
         return _found(self._pattern, self._lines)
 
 

@@ -96,9 +96,11 @@ class Cluster(Checks):
     ) -> None:
         """Run a program on every host while faults are injected, and return when the time is up.
 
-        A process is restarted if it is killed, exits with a non-zero code, or raises a
-        `ShoalError`, an `OSError` or a timeout. Any other exception, or a crash loop, fails the
-        test. The programs keep running after this method has returned.
+        A process is restarted if it is killed, exits with a non-zero code, or raises an error that
+        a fault can cause. Those errors are `ShoalError`, `OSError` (which includes `TimeoutError`),
+        `CancelledError`, and the network errors of asyncio and common HTTP libraries. Any other
+        exception fails the test. So do a crash loop and `SystemExit(2)`, which signals a rejected
+        command line. The programs keep running after this method has returned.
 
         If the test calls `run` again with the same program, that program keeps running. If it
         passes a different program, the new one replaces it.
@@ -108,10 +110,10 @@ class Cluster(Checks):
             virtual_minutes: The duration. The last 30 seconds have no faults.
             arguments: Returns the arguments of `main` for a host. The host has a `name`, an IP
                 `address`, a `directory`, `peers` (the names of the other hosts) and `others` (the
-                addresses that a `Node` joins). The arguments
-                are also in `sys.argv`, and a `main(argv)` gets them as a list. By
-                default, parameters called `name`, `address` or `bind`, and `others` or `join` are
-                filled in.
+                addresses that a `Node` joins). The arguments are also in `sys.argv`, and a
+                `main(argv)` receives the arguments as a list. By default, parameters called `name`,
+                `address` or `bind`, and `others` or `join` receive the host's name, its address and
+                the other hosts' addresses.
             environment: Returns additional environment variables for a host.
             merge_stderr: Treat lines on standard error, where `logging` writes by default, as
                 printed lines.
@@ -182,7 +184,7 @@ class Cluster(Checks):
     # --- used by the runner
 
     def _verify(self) -> None:
-        """Fail a test that returned without actually testing its program."""
+        """Fail the test if it ran no program, or did not await `run` or a check."""
         for work in self._coroutines:
             name, state = work.__name__, getcoroutinestate(work)  # type: ignore[attr-defined]
             if state == CORO_CREATED or (state != CORO_CLOSED and name != "run"):
@@ -192,7 +194,7 @@ class Cluster(Checks):
         self._supervisor.check_all_tasks()
 
     def _close(self) -> None:
-        """End all programs, and discard what they print or log meanwhile."""
+        """Stop all programs, and discard their output and log records during the shutdown."""
         level = logging.root.manager.disable
         logging.disable()
         try:

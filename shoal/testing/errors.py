@@ -30,7 +30,8 @@ _ADVICE: Final = {
     "or a queue instead of a pipe",
 }
 
-#: The base classes of network errors in HTTP libraries that do not derive them from `OSError`.
+#: The base classes of network errors that do not derive from `OSError`, as pairs of a library and a
+#: class name.
 _NETWORK_ERRORS: Final = frozenset(
     {
         ("aiohttp", "ClientConnectionError"),

@@ -10,7 +10,8 @@ from attrs import frozen
 
 from shoal.testing.sim.trace import ENDINGS, Event, Kind
 
-#: Seconds that a process gets to notice that it lost a lock while it was paused.
+#: The grace period in seconds in which a resumed process must notice that it lost a lock during the
+#: pause.
 NOTICE: Final = 0.1
 
 
@@ -37,7 +38,7 @@ class Span:
 
     @property
     def host(self) -> str:
-        """The holder."""
+        """The name of the holder's host."""
         return self.line.host
 
 
@@ -93,8 +94,8 @@ def overlap_within_process(  # noqa: C901 - one pass over the trace
 ) -> tuple[Span, Span] | None:
     """Return two periods in which threads or tasks of one process hold the same resource.
 
-    A thread is checked only if it prints both lines itself. Otherwise a line may refer to the whole
-    process.
+    A thread is checked only if that same thread prints both the `begins` line and the `ends` line.
+    Otherwise the lines may describe the whole process.
     """
     begin, end = re.compile(begins), re.compile(ends)
     if not (begin.groups and end.groups):

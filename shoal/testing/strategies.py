@@ -46,7 +46,7 @@ __all__ = ["Call", "Fault", "Scenario", "calls", "faults", "play", "scenarios"]
 
 Function = Callable[..., object]
 
-#: No other fault comes within this many seconds of a disk loss, so that a quorum keeps its data.
+#: The minimum seconds between a disk loss and any other fault, so that a quorum keeps its data.
 ALONE = 10.0
 
 
@@ -159,7 +159,7 @@ def _hosts(servers: int) -> SearchStrategy[str]:
 def calls(
     function: Function, *arguments: SearchStrategy[Any]
 ) -> Callable[[float, int], SearchStrategy[Call]]:
-    """Describe the calls of one function, as an argument for `scenarios`.
+    """Return an argument for `scenarios` that generates calls of `function`.
 
     Args:
         function: Takes a node, then the arguments. An async function gets a `shoal.Node`, and a
@@ -202,7 +202,7 @@ def scenarios(
     """Return a strategy for runs with calls and faults.
 
     Args:
-        uses: Results of `calls`.
+        uses: The kinds of calls to generate, each a return value of `calls`.
         servers: The number of hosts.
         virtual_minutes: The duration of a run, at least 0.75. The last 30 seconds have no faults.
         calls_max: The maximum number of calls.

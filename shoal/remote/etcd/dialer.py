@@ -44,7 +44,7 @@ class Dialer:
         self._pem = read_certificates(tls) if is_encrypted else None
 
     def limit(self, timeout: float) -> float:
-        """Return the timeout of requests."""
+        """Return `timeout` unchanged; the simulated dialer overrides this method to shorten it."""
         return timeout
 
     def open(self, address: Address) -> Channel:

@@ -11,7 +11,8 @@ from shoal.testing.patches.imports import is_program_file, is_python, is_shoal
 from shoal.testing.patches.state import Change
 from shoal.testing.patches.threads import locks
 
-#: The simulator's own modules keep the originals, in order to call them.
+#: The name prefix of the simulator's modules. Their aliases are not patched, because the simulator
+#: must call the original functions.
 _SIMULATOR = "shoal.testing."
 
 
@@ -61,7 +62,10 @@ _found: WeakKeyDictionary[ModuleType, _Places] = WeakKeyDictionary()
 
 
 def _defaults(module: ModuleType, fakes: Mapping[int, object]) -> _Places:
-    """Return the functions with defaults to replace, as in `def __init__(self, timer=time)`."""
+    """Return a module's functions that have a patched object as a default argument.
+
+    An example is `def __init__(self, timer=time)`.
+    """
     known = _found.get(module)
     if known is None:
         known = _found[module] = [

@@ -21,8 +21,8 @@ from shoal.testing.sim.thread import current
 #: The value of `time.time()` at the start of a simulation: 2026-01-01 00:00 UTC.
 EPOCH: Final = 1767225600
 
-#: After this many readings at one instant, the clock advances by a microsecond per reading, so
-#: that a busy wait ends.
+#: When a program has read the clock this many times at one instant, the clock advances by one
+#: microsecond for each of those readings, so that a busy wait ends.
 LOOKS: Final = 1000
 
 

@@ -100,7 +100,7 @@ def _set_handler(number: int, handler: Any) -> Any:
 
 
 class _SignalWait(asyncio.Future[int]):
-    """The future of a thread in `signal.sigwait`, which receives signals without a handler."""
+    """The future of a thread in `signal.sigwait`, which also receives unhandled signals."""
 
     signals = True
 

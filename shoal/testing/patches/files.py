@@ -89,7 +89,7 @@ def _locate(path: Any, *, listing: bool = False) -> Path | None:
 
 
 def _opening(path: Any, flags: int, open_file: Callable[[], Any]) -> Any:
-    """Open a file, and report it to the disk if it is opened for writing."""
+    """Open a file; if the file is opened for writing, report it to the host's `Disk`."""
     if not flags & _WRITING and _is_killed():
         return open_file()
     found, host = _locate(path), _host()
@@ -199,7 +199,7 @@ def enter_directory(process: Process) -> None:
 
 
 def _reading(name: str, *, listing: bool = False) -> Change:
-    """Return a patch for a function of `os` that must also find the files of the project."""
+    """Return a patch for `os.<name>` that first copies the path from the test's directory."""
     original = getattr(os, name)
 
     def read(path: Any = ".", *args: Any, **options: Any) -> Any:

@@ -38,13 +38,14 @@ _SHOAL: Final = tuple(
 )
 
 #: Installed packages that keep per-process registries in their globals, so that each process needs
-#: its own copy. All others are shared, because importing them for each process would be too slow.
+#: its own copy. All other packages are shared, because importing every package for each process
+#: would be too slow.
 _REGISTRIES: Final = frozenset({"aiocache", "blinker", "prometheus_client", "pubsub", "schedule"})
 
 
 @cache
 def is_shoal(path: str) -> bool:
-    """Return whether a file is Shoal's, installed or not."""
+    """Return whether a file belongs to Shoal, either installed or in a checkout."""
     return path.startswith(_SHOAL)
 
 
@@ -133,7 +134,7 @@ class Modules:
     `pickle` and imports inside functions therefore find the running process's copies.
 
     Args:
-        test: The test's process, which has the modules that are imported already.
+        test: The test's process, which owns the modules that have already been imported.
         test_module: The name of the test's own module, which all processes share.
     """
 

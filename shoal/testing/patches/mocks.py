@@ -11,8 +11,9 @@ from weakref import WeakKeyDictionary
 #: Marks a missing value.
 _NOTHING: Final = object()
 
-#: The value types that are treated as patches on any object, and the types that are treated as
-#: patches only for class constants. Other attributes change in normal operation.
+#: The value types that indicate a patch. A changed attribute with a type in `_FUNCTIONS` is a patch
+#: on any object. A type in `_CONSTANTS` indicates a patch only for an upper-case class attribute.
+#: Other attributes change in normal operation.
 _FUNCTIONS: Final = (FunctionType, staticmethod, classmethod, property, NonCallableMock)
 _CONSTANTS: Final = (int, float, str, bytes, tuple, frozenset, type(None))
 
@@ -21,7 +22,7 @@ class _Seen:
     """A module's state before a test patched it.
 
     Attributes:
-        values: The original values of the globals that were set from outside.
+        values: The original values of the globals that other modules have assigned.
         objects: The original attributes of the module's classes and other objects, by name.
     """
 
@@ -38,7 +39,10 @@ _seen: WeakKeyDictionary[ModuleType, _Seen] = WeakKeyDictionary()
 
 
 class _Watched(ModuleType):
-    """A module that records assignments by other modules; its own assignments are not patches."""
+    """A module that records assignments to its attributes by other modules.
+
+    The module's own assignments to its globals are not recorded, because they are not patches.
+    """
 
     def __setattr__(self, name: str, value: object) -> None:
         _note(self, name, value)
@@ -64,7 +68,11 @@ def watch(modules: Iterable[ModuleType]) -> None:
 
 
 def _inside(value: object, module: ModuleType) -> Mapping[str, object] | None:
-    """Return the attributes of a class or object of the module; None if it is shared."""
+    """Return the attributes of a module's global `value`.
+
+    Return None for a function, a module, a class from another module, or an object without a
+    `__dict__`.
+    """
     kind = type(value)  # attribute access on a proxy has side effects
     if issubclass(kind, type):
         return vars(value) if value.__module__ == module.__name__ else None
@@ -78,7 +86,10 @@ def _inside(value: object, module: ModuleType) -> Mapping[str, object] | None:
 
 
 def patches(module: ModuleType, test_module: str) -> Iterator[tuple[str, str, Any]]:
-    """Return each patch of a module: the owner's name (or ""), the attribute and the value."""
+    """Yield each patch of a module as the owner's name, the attribute and the value.
+
+    The owner is a class or object in the module, or "" for a global of the module itself.
+    """
     seen = _seen.get(module)
     if seen is None:
         return

@@ -113,7 +113,7 @@ _SEEDED: Final = (str.__hash__, bytes.__hash__, tuple.__hash__, frozenset.__hash
 
 
 def _hash(value: object, /) -> int:
-    """Return a hash that differs between processes. The order of sets is not affected."""
+    """Return a hash that differs between simulated processes; set order is not affected."""
     process, caller = program(), sys._getframe(1)  # noqa: SLF001 - there is no other way
     if (
         process is None

@@ -43,7 +43,7 @@ _REUSE_PORT: Final = (socket.SOL_SOCKET, getattr(socket, "SO_REUSEPORT", None))
 
 
 def _part() -> Part | None:
-    """Return the owner of the running code, even if the code runs in an empty context."""
+    """Return the process `Part` that owns the running code, even in an empty context."""
     if Running.world is None:
         return None
     return HERE.get(Running.world.loop.running_part())
@@ -134,7 +134,7 @@ class SimulatedSocket(socket.socket):
         return self._endpoint
 
     def _retry(self, event: int, operation: Callable[[], _T], flags: int = 0) -> _T:
-        """Run an operation; on a blocking socket, wait in virtual time until it is possible."""
+        """Run an operation; on a blocking socket, wait in virtual time until it can succeed."""
         while True:
             try:
                 return operation()
@@ -188,7 +188,7 @@ class SimulatedSocket(socket.socket):
             self._endpoint.is_shared = bool(value)
 
     def getsockopt(self, level: int, option: int, *_: Any) -> Any:
-        """Return an option, or return and clear the pending error."""
+        """Return an option's value. `SO_ERROR` returns and clears the pending error."""
         if (level, option) == (socket.SOL_SOCKET, socket.SO_ERROR):
             number, self._endpoint.error = self._open.error, 0
             return number
@@ -286,7 +286,7 @@ class SimulatedSocket(socket.socket):
         return size
 
     def send(self, data: Any, flags: int = 0, /) -> int:
-        """Send some of the data, and return the number of bytes."""
+        """Send a prefix of `data`, and return the number of bytes sent."""
         return self._send(data, flags, None)
 
     def sendall(self, data: Any, flags: int = 0, /) -> None:

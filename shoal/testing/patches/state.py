@@ -22,7 +22,7 @@ class Running:
     Attributes:
         world: The simulation's `World`; None between simulations.
         rng: The source of all randomness that programs see.
-        key: Makes `hash` differ between seeds.
+        key: The key of the simulated `hash`, which makes hashes differ between seeds.
     """
 
     world: Any = None

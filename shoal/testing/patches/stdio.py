@@ -16,7 +16,7 @@ Listener = Callable[[Part, str, bool], None]
 
 
 def speaker() -> Part | None:
-    """Return the running application; None in the test and on Shoal's I/O thread."""
+    """Return the `Part` of the running program; None in the test and on Shoal's I/O thread."""
     here = HERE.get()
     if here is None or here.process.is_test or here is here.process.engine:
         return None
@@ -74,7 +74,7 @@ class Stream:
             self.write(line)
 
     def flush(self) -> None:
-        """Flush the test's own output."""
+        """Flush the real stream, unless the caller is a simulated program."""
         if speaker() is None:
             self._there().flush()
 
@@ -86,7 +86,7 @@ class _Buffer:
         self._stream = stream
 
     def write(self, data: bytes) -> int:
-        """Write text in UTF-8."""
+        """Decode `data` as UTF-8, and write the result to the text stream."""
         self._stream.write(bytes(data).decode(errors="replace"))
         return len(data)
 
@@ -119,7 +119,8 @@ class Logs:
         test: The test's process, which owns the existing loggers and handlers.
     """
 
-    #: The test's loggers while a simulation runs; libraries register theirs here.
+    #: The test's logger registry while a simulation runs. Libraries that are imported during the
+    #: simulation register their loggers here.
     shared: dict[str, Any] | None = None
 
     def __init__(self, test: Process) -> None:

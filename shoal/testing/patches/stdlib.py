@@ -87,7 +87,7 @@ class _Patches:
         return removed[::-1]
 
     def load(self, spec: ModuleSpec) -> Any:
-        """Import a program module inside the simulation, and any other module outside it."""
+        """Import a module. Only a module of the program is imported with the patches active."""
         if not is_simulated() or imports.is_program_spec(spec):
             return _LOAD(spec)
         had_uvloop, state = "uvloop" in sys.modules, random.getstate()
@@ -184,7 +184,7 @@ _REAL_SEED: Final = Random.seed
 
 
 class _Mailboxes:
-    """One mailbox for each part of a process, so that a paused process blocks no other."""
+    """One mailbox for each `Part`, so that a paused process does not block other processes."""
 
     @property
     def mailbox(self) -> Mailbox | None:

@@ -1,6 +1,7 @@
 """The `threading` module inside a simulation: threads wait for each other in virtual time.
 
-Events, conditions, queues, futures and pools are the standard library's own, built on these locks.
+Events, conditions, queues, futures and pools are the standard library's classes, which use this
+module's locks.
 """
 
 from __future__ import annotations
@@ -126,7 +127,7 @@ def _start(thread: threading.Thread) -> None:
 
 
 async def _live(simulated: SimulatedThread[None], name: str, process: Process) -> None:
-    """Run a thread. An error that no fault explains fails the test."""
+    """Run a thread; fail the test if the thread raises an error that no fault can cause."""
     world = Running.world
     try:
         await simulated.run()

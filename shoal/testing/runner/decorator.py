@@ -29,7 +29,8 @@ from shoal.testing.sim.fault_plan import KINDS, Fault, plan
 from shoal.testing.sim.process import HERE
 from shoal.testing.sim.world import World
 
-#: The environment variables that repeat one seed, choose the seeds, and run each seed twice.
+#: The environment variables that repeat one seed (`SEED`), choose the seeds (`SEEDS`), and run each
+#: seed twice (`DETERMINISM`).
 SEED: Final = "SHOAL_SEED"
 SEEDS: Final = "SHOAL_SEEDS"
 DETERMINISM: Final = "SHOAL_CHECK_DETERMINISM"
@@ -168,8 +169,9 @@ def play(
         seed: The seed for all random choices.
         names: The names of the hosts.
         kept: The numbers of the faults to inject; None for all.
-        picture: The path of the replay to write if the test fails, and the time to show.
-        planned: The faults to inject instead of the seed's.
+        picture: The path of the replay to write if the test fails, and the virtual time around
+            which the replay is recorded.
+        planned: The faults to inject instead of the faults that the seed generates.
         without: The kinds of faults to leave out.
 
     Raises:
@@ -314,7 +316,10 @@ class _Runner:
         return failed, numbers
 
     def _fails(self, seed: int, failed: Failed, numbers: Sequence[int]) -> Failed | None:
-        """Run with some of the faults, and return the failure if it has the same type."""
+        """Run `seed` with only the faults `numbers`.
+
+        Return the failure if its error has the same type as the error of `failed`, otherwise None.
+        """
         try:
             self._play(seed, numbers)
         except Failed as again:

@@ -28,7 +28,7 @@ _CLEAR: Final = (dict.clear, OrderedDict.clear, list.clear, deque.clear, set.cle
 
 
 class FixtureSnapshot:
-    """The contents of lists, dicts, sets, mocks and the user's own objects, at any depth.
+    """A snapshot of the nested contents of lists, dicts, sets, mocks and user-defined objects.
 
     The objects are restored in place, because other code may refer to them.
 
@@ -52,7 +52,7 @@ class FixtureSnapshot:
             change()
 
     def _keep(self, thing: Any) -> Iterable[object]:
-        """Record an object's contents, and return them."""
+        """Record an object's contents, and return the objects that it refers to."""
         if getattr(type(thing), "clear", None) in _CLEAR:
             had = dict(thing) if isinstance(thing, dict) else list(thing)
             add = thing.update if hasattr(thing, "update") else thing.extend

@@ -23,7 +23,8 @@ from shoal.testing.runner.fixtures import FixtureSnapshot
 
 Test = Callable[..., Coroutine[Any, Any, object]]
 
-#: Names the running test: `tests/test_jobs.py::TestJobs::test_each_once[3] (call)`.
+#: The environment variable in which pytest names the running test, such as
+#: `tests/test_jobs.py::TestJobs::test_each_once[3] (call)`.
 _CURRENT: Final = "PYTEST_CURRENT_TEST"
 
 #: The kinds of parameters that collect several arguments.

@@ -20,7 +20,7 @@ from typing import TypeVar, cast
 
 from shoal.testing.sim.world import directory_prefix
 
-#: A fork is only worthwhile for at least this many seeds.
+#: The minimum number of seeds per process. Forking is not worthwhile for fewer seeds.
 SHARE_MIN = 5
 
 _T = TypeVar("_T")
@@ -32,9 +32,10 @@ def check_all(
     """Run each seed and return the results, or raise the error of a seed that fails.
 
     Args:
-        check: Runs a seed in this process, and raises an error with a report.
+        check: Runs a seed in this process. If the seed fails, `check` raises an error with a
+            report.
         seeds: The seeds.
-        look: Runs a seed in a fork. If it raises, `check` repeats that seed.
+        look: Runs a seed in a fork. If `look` raises, `check` repeats that seed.
 
     Raises:
         AssertionError: A seed fails in a fork but not in this process.

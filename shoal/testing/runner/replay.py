@@ -39,7 +39,7 @@ _STATES: Final = {
 
 @contextmanager
 def recording(world: World, path: str | PathLike[str], at: float) -> Iterator[None]:
-    """If the body fails, write a page that replays the seconds around a given time."""
+    """If the body fails, write a page that replays the seconds around the virtual time `at`."""
     network = world.network
     records: deque[Record] = deque(maxlen=RECORDS_MAX)
 

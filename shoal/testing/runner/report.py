@@ -19,13 +19,14 @@ EVENTS_MAX: Final = 40
 CONTEXT: Final = 2
 CALLS: Final = 4
 
-#: The seconds after a single marked event in which faults are still shown.
+#: If exactly one event is marked, the report shows faults up to this many seconds after that event.
 LATER: Final = 30.0
 
 #: The maximum number of marked events that a report shows.
 MARKED_MAX: Final = 8
 
-#: A word of an error message identifies a key or a job if at most this many lines contain it.
+#: A word of an error message is treated as identifying a key or a job if at most this many output
+#: lines contain the word.
 RARE: Final = 8
 
 #: The start of the explanation that pytest appends to the message of an `assert`.
@@ -67,7 +68,10 @@ def _format(event: Event) -> str:
 
 
 def mark(trace: Trace, error: BaseException) -> None:
-    """Mark the lines that mention the error's subject, unless a check has already marked lines."""
+    """Mark the output lines that contain a rare word of a failed assertion's message.
+
+    Do nothing if a check has already marked lines.
+    """
     if trace.marked:
         return
     written: dict[str, list[Event]] = {}
@@ -129,7 +133,7 @@ def _call(event: Event) -> Call:
 
 
 def _calls_before(trace: Trace, event: Event) -> list[Event]:
-    """Return the last store calls of an event's process."""
+    """Return the last `CALLS` store calls that an event's process made before the event."""
     calls: list[Event] = []
     for earlier in reversed(trace.events[: trace.events.index(event)]):
         if earlier.host == event.host:
@@ -155,7 +159,7 @@ def _words(value: object) -> list[str]:
 
 
 def moment(cluster: Cluster) -> float:
-    """Return the time of a failure, as far as the trace shows it."""
+    """Return the time of the last marked or notable event, as an estimate of the failure time."""
     world = cluster._world  # noqa: SLF001
     events = world.trace.marked or [event for event in world.trace.events if _is_notable(event)]
     return max((event.at for event in events), default=world.duration)

@@ -49,7 +49,7 @@ class Coverage:
         injected: The number of faults of each kind that took effect.
         conditions: Whether each condition of `sometimes` was ever true.
         shared_files: The files outside the hosts' directories that programs have written.
-        dead_tasks: The number of unawaited tasks that ended with a tolerated error.
+        dead_tasks: The number of unawaited tasks that ended with an error that a fault can cause.
     """
 
     seconds: float

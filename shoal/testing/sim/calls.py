@@ -89,8 +89,9 @@ class Call:
         return f"{self.signature} -> {outcome}" if outcome else self.signature
 
 
-#: In a task that runs only Shoal's code: the call that created the task, if the program did not
-#: create it directly, and the program's source line.
+#: The origin of a task that runs only Shoal's code. The first item is the call that created the
+#: task, or None if the program created the task directly. The second item is the program's source
+#: line.
 _ORIGIN: ContextVar[tuple[Call | None, str]] = ContextVar("origin", default=(None, ""))
 
 
@@ -151,7 +152,7 @@ def source_line() -> str:
 
 
 def record_origin(work: Coroutine[Any, Any, Any], context: Context) -> None:
-    """Record the program's call in the context of a new task whose stack will not show it."""
+    """Record the program's call in a new task's context, because the task's stack omits it."""
     code = getattr(work, "cr_code", None)
     if code is None or not code.co_filename.startswith(_SHOAL):
         return

@@ -19,7 +19,7 @@ class SimulatedDialer(Dialer):
         self._host = current()
 
     def limit(self, timeout: float) -> float:
-        """Return a timeout that is short enough for faults to outlast it."""
+        """Return `timeout`, capped at `PATIENCE` for a program so that faults can outlast it."""
         return timeout if self._host.process.is_test else min(timeout, PATIENCE)
 
     def open(self, address: Address) -> Channel:

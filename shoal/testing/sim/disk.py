@@ -1,4 +1,4 @@
-"""A host's own directory, and the part of it that survives a power cut.
+"""A host's own directory, and the data in it that survives a power cut.
 
 The directory is a real temporary directory, so every library can use it. `Disk` records what
 `fsync` has made durable, and rewrites the directory after a power cut. The rules are those of ext4:
@@ -48,8 +48,8 @@ class Disk:
 
     Args:
         root: The host's directory, which is created.
-        project: The test's working directory. The host gets a private copy of a file there when the
-            program first uses the same relative path.
+        project: The test's working directory. The host gets a private copy of a file in that
+            directory when the program first uses the same relative path.
 
     Attributes:
         root: The host's directory.
@@ -69,7 +69,11 @@ class Disk:
         root.mkdir()
 
     def locate(self, path: str, *, listing: bool = False) -> Path | None:
-        """Return the absolute path if it lies on this disk, after copying it from the project."""
+        """Return the absolute path if `path` lies on this disk, otherwise None.
+
+        On first use, a file with the same relative path is copied from the test's working
+        directory.
+        """
         absolute = os.path.abspath(path)  # noqa: PTH100 - `resolve` would call the patched `lstat`
         if not f"{absolute}{os.sep}".startswith(self._prefix):
             return None
@@ -118,7 +122,7 @@ class Disk:
             file.is_truncated |= truncates
 
     def exempt(self, path: Path) -> None:
-        """Treat a file as always durable: SQLite writes it, or it was opened with `O_SYNC`."""
+        """Treat a file as always durable, because SQLite writes it or it uses `O_SYNC`."""
         with outside():
             if (inode := _inode(path)) is not None and inode not in self._exempt:
                 if self._files.pop(inode, None) is None:
@@ -142,7 +146,7 @@ class Disk:
                         self._sync_folder(folder)
 
     def sync_all(self) -> None:
-        """Make everything durable."""
+        """Make all files and directories on this disk durable."""
         with outside():
             for file in self._files.values():
                 file.durable, file.is_truncated = file.link.read_bytes(), False
@@ -189,7 +193,7 @@ class Disk:
     # --- faults
 
     def cut_power(self, rng: Random) -> list[str]:
-        """Discard what was not synced, and return a description of each loss.
+        """Discard all unsynced changes, and return a description of each loss.
 
         In half of the power cuts, the renames and a prefix of each file's unsynced data survive.
         """

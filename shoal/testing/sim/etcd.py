@@ -1,9 +1,9 @@
 """A simulated etcd cluster, behind the transport interface of the real client.
 
 A single `kvstore.dialects.etcd.Etcd` implements the keys, leases, watches and errors. Three
-simulated members determine its availability. A member needs a quorum, the loss of the leader causes
-an election, and a new leader renews all leases. A write in flight during a failure may be applied,
-lost or delayed.
+simulated members determine the cluster's availability. A member needs a quorum, the loss of the
+leader causes an election, and a new leader renews all leases. A write in flight during a failure
+may be applied, lost or delayed.
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ class EtcdCluster(ExternalStore):
         return [each.key.decode(errors="surrogateescape") for each in found.kvs]
 
     def compact(self) -> None:
-        """Discard the history."""
+        """Compact the history up to the current revision."""
         with suppress(EtcdError):
             self.etcd.compact(self.etcd.revision)
 
@@ -175,7 +175,7 @@ class _Exchange:
         self._enqueue(message, is_request=False)
 
     def fail(self, error: RpcError) -> None:
-        """Break the connection: whatever is in flight is lost."""
+        """Break the connection, discard the messages in flight, and deliver `error`."""
         for queue in self._queues.values():
             queue.clear()
         self.close()
@@ -187,7 +187,7 @@ class _Exchange:
         self.cluster.exchanges.pop(self, None)
 
     def flush(self) -> None:
-        """Send the server's pending responses."""
+        """Close the exchange if its client has exited; a subclass also sends pending responses."""
         if self.process.is_dead or self.process.has_ended:
             self.close()
 

@@ -27,13 +27,14 @@ CALM: Final = (10.0, 30.0)
 #: After a disk loss, no fault starts for this many seconds, so that the host can catch up.
 CATCH_UP: Final = 10.0
 
-#: The number of calls or sends that a triggered fault skips before it is injected.
+#: The possible numbers of calls or sends that a triggered fault skips before it is injected. The
+#: plan chooses one number at random.
 SKIPS: Final = (0, 0, 1, 1, 2, 3)
 
 
 @frozen
 class Fault:
-    """A fault that is injected at a given time and ends after a while.
+    """A fault that is injected at a given time and lasts for a given duration.
 
     Attributes:
         at: The start, in seconds after the start of the run.
@@ -144,7 +145,7 @@ def _second_faults(
 def _lost_responses(
     rng: Random, names: Sequence[str], first: Sequence[Fault], end: float
 ) -> list[Fault]:
-    """Return faults that leave the outcome of a write unknown, which other faults seldom do."""
+    """Return faults that leave a write's outcome unknown; other faults seldom have that effect."""
     faults = []
     for minute in range(int(CALM[0]), int(end), 60):
         lasts = rng.uniform(*KINDS["response"].seconds)
@@ -155,7 +156,7 @@ def _lost_responses(
 
 
 def _spares_disks(faults: Sequence[Fault], at: float, seconds: float) -> bool:
-    """Return whether a period leaves the hosts time to catch up before and after a disk loss."""
+    """Return whether a period is more than `CATCH_UP` seconds away from every disk loss."""
     return all(
         at + seconds + CATCH_UP < disk.at or at > disk.at + disk.seconds + CATCH_UP
         for disk in faults
@@ -305,7 +306,7 @@ def _reset(world: World, host: Host, _: float, __: Start) -> bool:
 
 
 def _answer(world: World, _: Host, seconds: float, __: Start) -> bool:
-    """Isolate the server that executes the next write, before it responds."""
+    """Arm a fault that isolates the next server to execute a write, before it responds."""
 
     def lose(server: str) -> bool:
         world.on_write = lambda _: False
@@ -323,7 +324,10 @@ def _answer(world: World, _: Host, seconds: float, __: Start) -> bool:
 
 
 def _response(world: World, _: Host, seconds: float, __: Start) -> bool:
-    """Isolate the next program whose write is applied, so that it cannot retry the write either."""
+    """Arm a fault that isolates the next program whose write is applied.
+
+    The program neither receives the response nor can retry the write.
+    """
 
     def lose(client: str) -> None:
         member = world.members.get(client)
@@ -411,7 +415,8 @@ KINDS: Final = {
     ),
 }
 
-#: The fault kinds that are injected during a recovery, and the kinds whose recovery they interrupt.
+#: `SECOND` lists the fault kinds that are injected while the cluster recovers from an earlier
+#: fault. `FIRST` lists the kinds of those earlier faults.
 SECOND: Final = ("power", "late power", "sync power", "twice", "terminate", "reset", "watch", "all")
 FIRST: Final = tuple(kind for kind in KINDS if kind == "all" or kind not in (*SECOND, "response"))
 

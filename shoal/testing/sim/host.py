@@ -56,7 +56,10 @@ class Directory:
         return self.disk.stored()
 
     def write(self, what: Any) -> Any:
-        """Make `Persist`s or the bootstrap state durable; return the last `Persist`'s number."""
+        """Persist a list of `Persist` effects, or a `BootstrapState`.
+
+        Return the number of the last `Persist`, or None for a bootstrap state.
+        """
         if isinstance(what, BootstrapState):
             self.memory = what
             return None
@@ -66,7 +69,7 @@ class Directory:
 
 
 class Writer:
-    """Calls functions in order, each after the time of a sync."""
+    """A simulated disk worker, which calls functions in order, each after one sync's delay."""
 
     def __init__(self, host: Host, directory: Directory) -> None:
         self._host = host
@@ -254,16 +257,16 @@ class Host:
         return result
 
     def is_ambushed(self, point: str) -> bool:
-        """Return whether a fault is waiting for the next program that reaches a point."""
+        """Return whether a fault is armed for `point` and this host's program can trigger it."""
         process = self.process
         return point in self.world.ambushes and not (process.is_test or process.is_dead)
 
     def strike(self, point: str, where: str) -> None:
-        """Inject the fault that is waiting at a point."""
+        """Inject the fault that is armed for `point`."""
         self.world.ambushes.pop(point)(self, where)
 
     def strike_soon(self, point: str, where: str) -> None:
-        """Inject the fault that is waiting at a point, after the running callback."""
+        """Inject the fault that is armed for `point`, after the running callback has returned."""
         self.world.later(0.0, self.world.ambushes.pop(point), self, where)
 
     def wait(self, work: Coroutine[Any, Any, _T], *, until: float | None = None) -> _T:
@@ -292,7 +295,7 @@ class Host:
         return self.ask(question)
 
     def core(self, kind: type[_T]) -> type[_T]:
-        """Return the simulated version of a member's or a node's core."""
+        """Return the simulated class that replaces `kind`, such as `NodeCore` or `Dialer`."""
         return cast("type[_T]", self.world.cores[cast("type[MemberCore]", kind)])
 
 

@@ -130,7 +130,7 @@ class Loop(BaseSelectorEventLoop):
         self.set_exception_handler(self._handle_exception)
 
     def time(self) -> float:
-        """Return the virtual time as the running code sees it."""
+        """Return the virtual time, including the time that the caller has spent blocking."""
         here = HERE.get()
         now: float = self._network.now
         return now if here is None or here.busy_until <= now else here.busy_until
@@ -152,7 +152,7 @@ class Loop(BaseSelectorEventLoop):
         return context
 
     def running_part(self) -> Part | None:
-        """Return the owner of the running callback, if this is the event loop's thread."""
+        """Return the `Part` that owns the running callback; None on any other thread."""
         return self._context.get(HERE) if get_ident() == self._thread else None
 
     def _call_soon(
@@ -181,7 +181,7 @@ class Loop(BaseSelectorEventLoop):
     def create_task(  # type: ignore[override]
         self, coro: Coroutine[Any, Any, _T], *, context: Context | None = None, **options: Any
     ) -> asyncio.Task[_T]:
-        """Create a task, and register a task of the application with its process."""
+        """Create a task; if the program creates the task, register it with the process."""
         is_shared = context is not None
         context = self.adopt(context)
         part = context.get(HERE)
@@ -207,7 +207,7 @@ class Loop(BaseSelectorEventLoop):
             process.failed_tasks.append((task, self._network.now))
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Start a task of the simulator in the running process; the program does not see it."""
+        """Start a simulator task in the running process, hidden from the program's `all_tasks`."""
         context = self.adopt(None)
         context.run(SCOPE.set, None)
         task = asyncio.Task(work, loop=self, context=context)
@@ -268,7 +268,11 @@ class Loop(BaseSelectorEventLoop):
                 tls._closed = True  # noqa: SLF001
 
     def _handle_exception(self, _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """Fail the test if a callback or a protocol raises. The supervisor handles tasks."""
+        """Fail the test if a callback or a protocol raises an unexpected error.
+
+        An error that a fault can cause in the program is ignored, and a program's own exception
+        handler takes precedence. The supervisor handles the errors of tasks.
+        """
         error, handle = context.get("exception"), context.get("handle")
         if not isinstance(error, BaseException) or "future" in context:
             return

@@ -49,7 +49,10 @@ class Network(Cluster):
         self._usual_latency = self.latency
 
     def step(self, end: float) -> bool:
-        """Run the next action before `end`; if there is none, advance to `end` and return False."""
+        """Run the next action that is due before `end`, and return True.
+
+        If there is no such action, advance the time to `end` and return False.
+        """
         queue = self._queue
         if queue and queue[0][0] < end:
             self.now, _, action, name, what, args = heappop(queue)
@@ -131,7 +134,7 @@ class Network(Cluster):
                 self.tell(name, "stepped")
 
     def carry(self, source: str, to: str, arrive: Callable[[], object]) -> None:
-        """Deliver over a connection; a lost packet delays the delivery."""
+        """Call `arrive` after the link's latency; a lost packet is retransmitted, as in TCP."""
         if self.reaches(source, to) and not self.loses():
             self.at(self.now + self.lag(source, to), self._arrive, to, arrive)
         else:

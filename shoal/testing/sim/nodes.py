@@ -1,7 +1,7 @@
 """The production members and nodes, on the simulated network and disks.
 
-These classes replace only the sockets, files and threads. Everything else is the code of
-`shoal.member` and `shoal.node`.
+These classes replace only the sockets, files and threads. All other behaviour comes from the code
+of `shoal.member` and `shoal.node`.
 """
 
 from __future__ import annotations
@@ -46,12 +46,14 @@ _T = TypeVar("_T")
 #: those heartbeats would take most of the run time.
 HEARTBEATS = 3
 
-#: Seconds between two runs of the reconciler; longer than in production for the same reason.
+#: Seconds between two runs of the reconciler. The interval is longer than in production, to save
+#: run time.
 CARE_INTERVAL = 1.0
 
 
-#: The maximum timeout of a program's call. With the default of 30 seconds no fault would last long
-#: enough to cause an `OutcomeUnknown`, as a longer outage does in production.
+#: The maximum timeout of a program's call, in seconds. With the default of 30 seconds, no simulated
+#: fault would last long enough to cause an `OutcomeUnknown`, which a longer outage does cause in
+#: production.
 PATIENCE = 3.0
 
 
@@ -79,7 +81,7 @@ class SimulatedDriver(Driver[Any]):
         self._network.wake_by(self._name, at)
 
     async def close(self) -> None:
-        """Close everything immediately."""
+        """Remove the member from the simulated network immediately."""
         world = self._host.world
         if world.members.pop(self._name, None) is not None:
             self._host.members.remove(self._name)
@@ -92,7 +94,7 @@ class Member:
 
     Attributes:
         host: The member's host.
-        core: Itself.
+        core: The member's core, which handles the outputs of its state machine.
     """
 
     host: Host
@@ -179,7 +181,7 @@ class SimulatedLogWriter(LogWriter):
         return Writer(current(), cast("Directory", self._disk))
 
     def _report(self, function: Callable[..., None], argument: object) -> None:
-        """Call the function directly: a simulation has one thread."""
+        """Call `function` directly, because the simulated log writer has no separate thread."""
         function(argument)
 
 
@@ -214,7 +216,7 @@ class SimulatedService(StoreServer):
         """Do nothing: there are no connections to keep."""
 
     async def close(self) -> None:
-        """End everything."""
+        """Stop the server immediately."""
         self.halt()
 
 
@@ -232,7 +234,10 @@ class SimulatedObjects(ObjectService):
 
 
 def _create(host: Host, directory: Path) -> None:
-    """Create a node's directory for the program's own files, unless the directory is permanent."""
+    """Create a node's real directory, in which the program may store its own files.
+
+    The directory is created only if it lies inside the system's temporary directory.
+    """
     if host.process.is_test and not Path(directory).is_absolute():
         return  # the test runs in the real working directory
     if Path(directory).resolve().is_relative_to(Path(gettempdir()).resolve()):

@@ -24,8 +24,8 @@ class Process:
         host: The name of the host.
         life: How many processes the host has started, including this one.
         clock: Seconds by which `time.time()` is ahead on this host.
-        is_dead: Whether the process was killed or failed. None of its code runs any more.
-        has_ended: Whether the program returned. None of its code runs any more.
+        is_dead: Whether the process was killed or has failed, so that its code no longer runs.
+        has_ended: Whether the program has returned, so that its code no longer runs.
         is_paused: Whether the process is suspended.
         is_test: Whether this is the test itself, which no fault affects.
         is_terminating: Whether the process has received SIGTERM.
@@ -115,7 +115,7 @@ class Part:
         self.mailbox: Mailbox | None = None
 
 
-#: The owner of the running code; None outside the simulated processes.
+#: The process `Part` that owns the running code; None outside the simulated processes.
 HERE: ContextVar[Part | None] = ContextVar("part", default=None)
 
 #: The tasks of the enclosing `asyncio.run`, if there is one.

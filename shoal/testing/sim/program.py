@@ -22,7 +22,8 @@ _NAME: Final = frozenset({"name", "host", "node", "node_name"})
 _ADDRESS: Final = frozenset({"address", "bind"})
 _OTHERS: Final = frozenset({"others", "join", "peers", "seeds"})
 
-#: A first parameter that gets all arguments, as in `main(argv=None)`.
+#: Matches the name and annotation of a first parameter that receives the whole argument list, as in
+#: `main(argv=None)`.
 _ARGV: Final = re.compile(r"^(\w+_)?arg(s|v|uments):|\b(list|List|Sequence|Iterable)\[str\]")
 
 

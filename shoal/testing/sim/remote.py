@@ -48,13 +48,14 @@ class ExternalStore(ABC):
             world.network.add_host(name)
 
     def server_at(self, address: Address) -> str:
-        """Return the server of an address; addresses are assigned in the order of their use."""
+        """Return the server for an address; each new address gets the next server in turn."""
         return self._addresses.setdefault(address, self.names[len(self._addresses) % SERVERS])
 
     def share_fault(self, kind: str, at: float, host: str, seconds: float) -> None:
-        """Apply a fault to servers too.
+        """Apply a host's fault to this store's servers as well, if the fault is selected.
 
-        The fault's time selects the server, so that replays are deterministic.
+        The fault's time determines whether a server is affected, and which server, so that replays
+        are deterministic.
         """
         del host
         number, is_spared = divmod(round(at * 1000), 2)
@@ -75,7 +76,7 @@ class ExternalStore(ABC):
     def _strike(self, effect: str, name: str, seconds: float) -> None: ...
 
     def keys(self) -> list[str] | None:
-        """Return the store's keys; None if its servers are among the world's members."""
+        """Return the store's keys, or None if `World.keys` must read them from a member."""
         return None
 
 

@@ -86,7 +86,7 @@ class Sockets:
         return descriptor >= FIRST_DESCRIPTOR and descriptor not in self.open
 
     def resolve(self, name: str, asker: Any) -> str:
-        """Return the IP address for a name or an address; reject real hosts."""
+        """Return the simulated IP address of `name`; a real host raises `CannotSimulate`."""
         name = name.lower().removesuffix(".")
         if name in ("", ANY, "::"):
             return ANY
@@ -327,7 +327,7 @@ class Stream(Endpoint):
         return self._backlog.popleft()
 
     def connect(self, address: Address) -> None:
-        """Start the handshake. The socket becomes writable when it has succeeded or failed."""
+        """Start the handshake; the socket becomes writable when the handshake succeeds or fails."""
         if self.remote is not None:
             raise os_error(errno.EISCONN if self.is_connected else errno.EALREADY)
         address = (LOOPBACK if address[0] == ANY else address[0]), address[1]

@@ -31,11 +31,11 @@ RESTART: Final = 1.0
 #: The exit code with which `argparse` rejects a command line.
 USAGE_ERROR: Final = 2
 
-#: This many failed starts in a row, without any fault, are a crash loop.
+#: The number of consecutive failed starts, without any fault, that constitutes a crash loop.
 CRASH_LOOP: Final = 3
 
-#: Seconds that a program has to retrieve a task's exception. One limit applies before a kill, and
-#: the other before the end of the test.
+#: Seconds that a program has to retrieve a task's exception. When a process is killed or the test
+#: ends, only exceptions that have gone unretrieved for the respective time are reported.
 RETRIEVAL_BEFORE_KILL: Final = 5.0
 RETRIEVAL_BEFORE_END: Final = 1.0
 
@@ -59,7 +59,7 @@ class Supervisor:
         fail: Called with an error of the program that must fail the test.
 
     Attributes:
-        program: The program that is started from now on.
+        program: The program that each newly started process runs.
     """
 
     def __init__(self, world: World, fail: Callable[[BaseException], None]) -> None:
@@ -195,7 +195,11 @@ class Supervisor:
                 self.check_tasks(host.process, RETRIEVAL_BEFORE_END)
 
     def check_crash_loops(self, since: float) -> None:
-        """Fail if, after a given time, every start on some host ended with the same error."""
+        """Fail if a host is in a crash loop.
+
+        A crash loop is at least `CRASH_LOOP` starts after the time `since` that all ended with the
+        same type of error.
+        """
         world = self._world
         has_finished = any(host.process.has_ended for host in world.programs())
         for name, every in self._crashes.items():

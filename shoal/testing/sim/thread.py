@@ -109,7 +109,7 @@ class SimulatedThread(Generic[_T]):
         return result
 
     def _interruption(self, task: asyncio.Task[Any]) -> BaseException | None:
-        """Return the exception for a cancelled wait, or None if the thread must exit."""
+        """Return the exception to raise in the thread after a cancelled wait; None ends it."""
         if not task.cancelling():
             return futures.CancelledError()
         here = HERE.get()
@@ -206,7 +206,10 @@ class SimulatedThread(Generic[_T]):
         return result
 
     def _check(self) -> None:
-        """Raise `Killed` if the process has ended, and again if the program keeps catching it."""
+        """Raise `Killed` if the process has ended.
+
+        If the program keeps catching `Killed`, the exception is also raised from a trace function.
+        """
         if self._is_over:
             if self._deaths > CATCHES_MAX:
                 _raise_after(self._deaths % LINES)

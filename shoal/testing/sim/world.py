@@ -38,7 +38,7 @@ def directory_prefix(process: int) -> str:
 
 
 class Request:
-    """A request in flight to a server of the store."""
+    """A request in flight to one of the store's servers."""
 
     def __init__(self, world: World, source: str, to: str) -> None:
         self._world = world
@@ -150,7 +150,7 @@ class World:
         return event if self.loop.is_ending else self.trace.add(event)
 
     def inside(self, host: Host, function: Callable[[], object], part: Part | None = None) -> None:
-        """Call a function as code of a host: by default on Shoal's I/O thread."""
+        """Call a function in the context of a host's `part`, by default Shoal's I/O thread."""
         here, chosen = HERE.set(part or host.process.engine), CHOSEN.set(host)
         try:
             function()
@@ -169,7 +169,7 @@ class World:
             member.host.thread.run(service.hear, *what)
 
     def release(self, host: Host) -> None:
-        """Free everything that a host's process holds."""
+        """Release the members, files and sockets of a host's process."""
         self.loop.keep()
         for name in host.members:
             self.members.pop(name, None)
@@ -198,7 +198,7 @@ class World:
         return [host for host in self.hosts.values() if not host.process.is_test]
 
     def copies(self) -> dict[str, tuple[int, int]]:
-        """Return the index and the digest of each server's copy of the store."""
+        """Return the applied index and the digest of each server's replica, by server name."""
         stores = {name: self.network.machines[name].store for name in self.members}
         if "etcd" in self.stores and not any(stores.values()):  # its members share one state
             return {"etcd": (0, 0)}
@@ -209,7 +209,7 @@ class World:
         }
 
     def keys(self) -> list[str]:
-        """Return the keys of a server's copy of the store."""
+        """Return the store's keys, as the first available replica has them."""
         for external in self.stores.values():
             if (keys := external.keys()) is not None:
                 return keys
@@ -238,7 +238,7 @@ class World:
         data: bytes,
         answer: Callable[[Answer], object],
     ) -> Request:
-        """Send a request to a server; `answer` is called on the current thread."""
+        """Send a request to a server; call `answer` with the response, in the caller's context."""
         request = Request(self, source, to)
         context = copy_context()
 
@@ -273,7 +273,7 @@ class World:
         return request
 
     def _loses_response(self, write: Request, response: Answer) -> bool:
-        """Inject the faults that wait for a write; return whether its connection is broken."""
+        """Inject the faults that are armed for a write; return whether its response is lost."""
         if self.on_write(write.to):
             return True
         if type(response) is Done:
