@@ -1,7 +1,7 @@
 """Distributes the gossip encryption key among servers that use peer TLS.
 
-etcd has no flag for such a key, so the servers generate one. The initial member whose name sorts
-first generates the key after all other members have reported that they have no key. Every other
+etcd has no flag for such a key, so the servers generate one. The initial member with the lowest
+name generates the key, after all other members have reported that they have no key. Every other
 server polls its peers until a peer returns the key. Key requests use mutual TLS on the port of
 `--listen-peer-urls`. Each server saves the key in a file.
 

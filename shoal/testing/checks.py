@@ -155,9 +155,9 @@ class Checks:
 
         A process holds a resource from a line that matches `begins` until a line that matches
         `ends`, or until the process dies. Time during which the process is paused is excluded. The
-        first 0.1 s of a hold and the first 0.1 s after a pause are also excluded, because the
-        process cannot yet know that it has lost a lock. If the patterns have a group, the threads
-        and tasks of one process are also checked.
+        first 0.1 s after a pause is also excluded, because the process cannot yet know that it has
+        lost a lock. The same grace period applies at the start of each hold. If the patterns have a
+        group, the threads and tasks of one process are also checked.
 
         Args:
             begins: Matches the line that starts a hold, such as `r"leads (\w+)"` or `"leads"`. A

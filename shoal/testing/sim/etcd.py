@@ -57,7 +57,7 @@ class EtcdCluster(ExternalStore):
         return float(self.world.network.now)
 
     def suffers(self, effect: str, name: str) -> bool:
-        """Return whether a member is killed, paused or partitioned from its peers now."""
+        """Return whether the fault `effect` (kill, pause or partition) affects `name` now."""
         return self._until.get((effect, name), 0.0) > self._now
 
     def _healthy(self) -> list[str]:

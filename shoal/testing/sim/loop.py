@@ -328,7 +328,10 @@ class Loop(BaseSelectorEventLoop):
                 return
 
     def _mix(self, batch: list[asyncio.Handle]) -> None:
-        """Shuffle the tasks. Other callbacks keep their order, as asyncio guarantees."""
+        """Shuffle the task steps in `batch`.
+
+        Other callbacks keep their order, as asyncio guarantees.
+        """
         places = [at for at, handle in enumerate(batch) if _is_step(handle)]
         if len(places) > 1:
             tasks = [batch[at] for at in places]
