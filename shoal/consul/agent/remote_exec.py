@@ -65,6 +65,10 @@ class RemoteExec:
             task = asyncio.get_running_loop().create_task(self._work(place, session))
             self._jobs.add(task)
             task.add_done_callback(self._jobs.discard)
+        else:
+            LOGGER.warning(
+                "%s: ignored an `exec` event: %d jobs are running", self._node, _JOBS_MAX
+            )
 
     async def close(self) -> None:
         """Stop all jobs."""
