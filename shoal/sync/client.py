@@ -21,7 +21,7 @@ _REQUESTS = frozenset(
 
 
 class Client(StoreMethods[client.Client]):
-    """A client with the keys, watches, locks and recipes of `shoal.sync.Node`: see `connect`."""
+    """A client with the key, watch, lock and recipe methods of `shoal.sync.Node`; see `connect`."""
 
     def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
         store = self._original._backend
@@ -32,7 +32,7 @@ class Client(StoreMethods[client.Client]):
 
     @property
     def name(self) -> str:
-        """The client's name, for logs and as the default value of an election."""
+        """The client's name, which is used in logs and as the default value in an election."""
         return self._original.name
 
     @property
