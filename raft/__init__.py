@@ -1,22 +1,24 @@
 """Raft consensus as a sans-I/O state machine: no sockets, disk, clock or threads.
 
-The caller provides the transport, the disk and the time; `Raft` implements the protocol:
+The calling code (the "driver") provides the transport, the disk and the time. `Raft` implements the
+protocol:
 
 - **Inputs** (`receive`, `persisted`, `handle_timeout`, `propose`, `read`, ...) take `now` as their
   last positional argument, followed by any keyword options. `now` is in seconds on any monotonic
-  clock. An input returns either nothing or a handle that identifies the request.
+  clock. An input that starts a proposal, a read or a membership change returns a handle that
+  identifies the request.
 - **`poll()`** returns one output at a time until it returns None. Outputs are I/O requests
   ("effects") for the driver (`SendMessage`, `Persist`) and events for the application, in the order
-  in which they happened. The time of a poll does not affect the protocol. Work between two polls is
-  batched. For example, a thousand proposals produce one `Persist`, one message to each follower,
-  and one `EntriesCommitted`.
+  in which they happened. Polling earlier or later does not affect correctness. The work of all
+  inputs between two polls is batched. For example, a thousand proposals produce one `Persist`, one
+  message to each follower, and one `EntriesCommitted`.
 - **`Persist`** must be written to disk and reported with `persisted(seq, now)`. Outputs that depend
-  on the write are withheld until then, so every returned message may be sent immediately. A missing
-  report stalls the server, but never loses data.
+  on the write are withheld until then, so every returned message may be sent immediately. If the
+  driver never calls `persisted`, the server stalls, but no data is lost.
 - **`next_timeout()`** returns when `handle_timeout` is due, or None. An early call of
   `handle_timeout` has no effect.
 - **Peer input never raises.** A message that cannot be handled is dropped, counted and reported
-  (`MessageRejected`). A caller's mistake raises an exception before any state changes.
+  (`MessageRejected`). An invalid call raises an exception before any state changes.
 - **Behaviour is deterministic**: all randomness comes from the `rng` argument. Pass `Random()` in
   production and a seeded generator in tests.
 - **Every request has an outcome.** A proposal is reported as committed, as lost, or as having an
@@ -27,9 +29,9 @@ Messages are objects; `raft.codec` converts them to bytes and back. `raft.wal` s
 streams large snapshots, `raft.sessions` applies each command of a client once, and `raft.promotion`
 reports when a learner has caught up. `raft.groups` runs many groups in one process.
 
-`raft.raft` has all inputs and queries, `raft.outputs` all outputs, and `raft.messages` the messages
-between servers. `raft.server` implements the Raft paper, one module per section. `raft.membership`
-has configurations and quorums, and `raft.testing` has a simulator.
+`raft.raft` defines all inputs and queries, `raft.outputs` all outputs, and `raft.messages` the
+messages between servers. `raft.server` implements the Raft paper, one module per section.
+`raft.membership` has configurations and quorums, and `raft.testing` has a simulator.
 
 >>> from random import Random
 >>> from raft import Config, Configuration, EntriesCommitted, Persist, Raft

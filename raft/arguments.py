@@ -32,7 +32,7 @@ def check_type(value: object, kind: type, name: str) -> None:
 
 
 def check_time(now: Time) -> float:
-    """Return a time, which must be a number within `TIME_MAX`."""
+    """Return `now` after checking that it is a number from `-TIME_MAX` to `TIME_MAX`."""
     if type(now) is float and -TIME_MAX <= now <= TIME_MAX:
         return now  # The common case.
     if isinstance(now, bool) or not isinstance(now, (int, float)):
@@ -53,7 +53,7 @@ def check_stored(stored: Stored) -> Stored:
 
 
 def check_payload(payload: bytes, size_max: int) -> int:
-    """Return the size of a proposal, which must be bytes and within the limit.
+    """Return the size of `payload`, which must be `bytes` of at most `size_max` bytes.
 
     Raises:
         ProposalDropped: `payload` is too large.
@@ -66,7 +66,7 @@ def check_payload(payload: bytes, size_max: int) -> int:
 
 
 def check_payloads(payloads: Sequence[bytes], size_max: int) -> tuple[tuple[bytes, ...], int]:
-    """Return the payloads and their total size; check each, and require at least one.
+    """Validate a non-empty sequence of payloads, and return the payloads and their total size.
 
     Raises:
         ProposalDropped: One of `payloads` is too large.
@@ -109,7 +109,7 @@ def check_change(change: Change | Iterable[SingleChange]) -> Change:
 
 
 def check_configuration(configuration: Configuration) -> Configuration:
-    """Return a configuration, which must have voters."""
+    """Return `configuration` after checking that it is a `Configuration` with voters."""
     if not isinstance(configuration, Configuration):
         raise TypeError(
             "configuration must be a Configuration, such as Configuration(voters=['n1']), not"
@@ -123,7 +123,7 @@ def check_configuration(configuration: Configuration) -> Configuration:
 def check_snapshot(
     index: int, contents: SnapshotData | SnapshotFile, *, streaming: bool
 ) -> SnapshotData:
-    """Return the `data` of a snapshot; reject an index or contents that cannot be stored."""
+    """Validate a snapshot's index and contents, and return the value for `Snapshot.data`."""
     if isinstance(index, bool) or not isinstance(index, int):
         raise TypeError(f"index must be an integer, not {type(index).__name__}")
     if isinstance(contents, SnapshotFile):

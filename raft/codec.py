@@ -5,17 +5,18 @@ does no framing: one call encodes or decodes one message.
 
 A message is `[version, kind, to, source, term, fields...]`, with the fields in the order of the
 message's constructor. Entries are encoded as the columns of `raft.packing`. The cluster ID and the
-supplement of `raft.packing` follow, if there are any. A receiver handles unknown data as follows:
+result of `raft.packing.pack_supplement` follow the fields, unless both are empty. A receiver
+handles unknown data as follows:
 - unknown version or kind: the message is rejected. A change that receivers must not ignore needs a
   new version or kind;
 - extra elements: the elements are ignored. A new release may therefore append an optional element,
   and use a default when a sender omits the element;
 - unknown enumeration value: the message is rejected.
 
-Length fields are not trusted: decoding allocates at most twenty times the input size plus half a
-megabyte, takes linear time, and raises only `DecodeError`. An error names the type of a wrong
-value, never the value itself, because formatting an untrusted value can take unbounded time or
-raise `RecursionError`.
+Length fields are not trusted. Decoding takes linear time and allocates at most twenty times the
+input size plus half a megabyte. Invalid bytes raise only `DecodeError`. An error names the type of
+a wrong value, never the value itself, because formatting an untrusted value can take unbounded time
+or raise `RecursionError`.
 """
 
 from __future__ import annotations
@@ -83,8 +84,7 @@ class DecodeError(RaftError):
     """The bytes are not a valid message of this version.
 
     Attributes:
-        reason: A short stable word for counters: `too-large`, `malformed`, `version`, `kind`,
-            `field`.
+        reason: A stable label for metrics: `too-large`, `malformed`, `version`, `kind` or `field`.
     """
 
     def __init__(self, reason: str, detail: str) -> None:
@@ -138,7 +138,10 @@ def _member_of(members: Sequence[Any]) -> _Unpack:
 
 
 class _Field:
-    """The encoding of a field as one or more elements. `unpack` receives several as a list."""
+    """The encoding of a message field as one or more array elements.
+
+    If the field has several elements, `unpack` receives the elements as a list.
+    """
 
     __slots__ = ("pack", "size", "unpack")
 
@@ -240,7 +243,7 @@ def encode(message: Message) -> bytes:
 
 
 def _packed(elements: Sequence[Any]) -> bytes:
-    """Encode elements. For a short list, this takes half the time of `msgpack.packb`."""
+    """Encode `elements` as a msgpack array, twice as fast as `msgpack.packb` for a short list."""
     data: bytes = msgpack.Packer().pack(elements)
     return data
 
@@ -289,7 +292,7 @@ def decode(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Message:  # noq
 
 
 def _complete_configurations(message: Message, supplement: Sequence[Any]) -> None:
-    """Replace the portable configurations of a message with the full ones."""
+    """Restore the cluster ID and removed IDs of a message's configurations from `supplement`."""
     if type(message) is AppendEntries:
         message.entries, _ = apply_supplement(supplement, message.entries, None)
     elif type(message) is InstallSnapshot:
@@ -298,7 +301,7 @@ def _complete_configurations(message: Message, supplement: Sequence[Any]) -> Non
 
 
 def _unpack(data: bytes, size_max: int) -> list[Any]:
-    """Return the elements of an encoding of this version."""
+    """Decode a msgpack array, check that it begins with `VERSION`, and return its elements."""
     if not isinstance(data, (bytes, bytearray, memoryview)):
         raise TypeError(f"data must be bytes, not {type(data).__name__}")
     if len(data) > size_max:
@@ -324,7 +327,7 @@ def _unpack(data: bytes, size_max: int) -> list[Any]:
 
 
 def encode_batch(messages: Iterable[tuple[str, Message]]) -> bytes:
-    """Encode the messages of several groups to one server as one datagram or frame.
+    """Encode messages that several Raft groups send to the same server as one batch.
 
     Args:
         messages: The messages, each with the name that the driver gave its group.
@@ -333,7 +336,10 @@ def encode_batch(messages: Iterable[tuple[str, Message]]) -> bytes:
 
 
 def encode_batches(messages: Iterable[tuple[str, Message]], size_max: int) -> list[bytes]:
-    """Return batches of at most `size_max` bytes each; a larger message gets its own batch."""
+    """Encode messages as batches of at most `size_max` bytes each.
+
+    A message that exceeds `size_max` is encoded alone, in a larger batch.
+    """
     batches: list[list[tuple[bytes, bytes]]] = []
     room = 0
     for group, message in messages:
@@ -353,7 +359,7 @@ def _frame(pairs: Sequence[tuple[bytes, bytes]]) -> bytes:
 
 
 def decode_batch(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> list[tuple[str, Message]]:
-    """Return the messages of several groups, each with the name of its group.
+    """Decode a batch, and return its messages as (group name, message) pairs.
 
     Args:
         data: Untrusted bytes from a peer.

@@ -2,9 +2,9 @@
 
 The constructor validates all settings, so every `Config` instance is usable.
 
-Source: Raft dissertation chapters 3, 4, 6 and 9; etcd-io/raft Config, whose names are given where
-they differ. Unsafe settings that etcd accepts (a size limit of zero, leases without check-quorum)
-are rejected here.
+Source: Raft dissertation chapters 3, 4, 6 and 9; etcd-io/raft Config, whose field names are given
+in parentheses where they differ from the names here. Unsafe settings that etcd accepts (a size
+limit of zero, leases without check-quorum) are rejected here.
 """
 
 from __future__ import annotations
@@ -50,11 +50,12 @@ class Config:
     """The settings of one server. Durations are in seconds, and sizes are in bytes.
 
     All servers of a cluster should agree on `election_timeout`, `check_quorum` and `lease_reads`: a
-    lease is safe only if every voter waits as long as the leader assumes.
+    leader lease is safe only if every voter denies votes for as long as the leader assumes.
 
     Attributes:
-        election_timeout: Minimum time without contact from a leader before a server campaigns, and
-            maximum time that a leader continues without contact with a quorum (ElectionTick).
+        election_timeout: Minimum time without contact from a leader before a server campaigns
+            (ElectionTick). With `check_quorum`, a leader steps down after this time without contact
+            with a quorum.
         election_timeout_max: The randomized election timeout is uniform in [`election_timeout`,
             `election_timeout_max`); 0 means twice `election_timeout`.
         heartbeat_interval: Time between a leader's heartbeats. It must be less than
@@ -71,22 +72,25 @@ class Config:
         clock_drift_bound: Maximum rate difference between the fastest and the slowest clock, as a
             fraction. Leases are shortened accordingly.
         priority: A server refuses to vote for a candidate of a lower priority, unless the
-            candidate's log is longer. Priorities affect only liveness, not safety (as in raft-rs).
+            candidate's log is more up to date than the server's log. Priorities affect only
+            liveness, not safety (as in raft-rs).
         priority_transfer: Whether a leader transfers leadership to the voter with the highest
-            priority above its own, once that voter has kept up for three election timeouts.
-        reuse_ids: Whether the ID of a removed server may be added again. That is safe only if the
-            server returns with its disk intact. Use the same value on all servers.
-        disk_timeout: A leader steps down if its disk finishes no write for this long while the
-            followers commit entries without the leader; 0 means four times `election_timeout`.
+            priority, if that priority is above the leader's. The voter must first keep up with the
+            log for three election timeouts.
+        reuse_ids: Whether the ID of a removed server may be added again. Reusing an ID is safe only
+            if the server returns with its disk intact. Use the same value on all servers.
+        disk_timeout: A leader steps down if its disk finishes no write for this long while entries
+            are committed by the followers' disks alone. 0 means four times `election_timeout`.
             While the leader writes a snapshot, the timeout is one second longer for each 10 MB.
         append_size_max: Maximum size of a message with entries or with a snapshot chunk, as
             `raft.codec.encode` returns it (MaxSizePerMsg). A single larger entry is sent alone. A
-            limit below 512 applies only to the entries' payloads.
+            limit below 512 bytes applies only to the entries' payloads, and not to the encoded
+            message.
         append_entries_max: Maximum number of entries in one message.
         inflight_messages_max: Maximum number of unacknowledged messages with entries per follower
             (MaxInflightMsgs).
-        inflight_size_max: Maximum size of the entries in those messages; at least
-            `append_size_max`.
+        inflight_size_max: Maximum total size of the unacknowledged entries per follower. Must be at
+            least `append_size_max`.
         uncommitted_size_max: Maximum size of the proposals that are not yet both committed and
             durable on the leader (MaxUncommittedEntriesSize). If no such proposal exists, a
             proposal of any size is accepted. A follower also stops accepting entries while this
@@ -108,12 +112,12 @@ class Config:
             `election_timeout`.
         persists_max: Maximum number of outstanding `Persist`s; further changes are batched into the
             next `Persist`.
-        trailing_entries: Number of entries before the snapshot's end that `compact` keeps in memory
-            for slow followers.
+        trailing_entries: Number of entries that `compact` keeps in memory for slow followers,
+            although the snapshot covers them.
         trailing_size_max: Maximum size of the additional entries that a leader's `compact` keeps
             for a responsive follower that is installing a snapshot or catching up after one. If the
-            log grows by more than this in the meantime, the follower receives one snapshot after
-            another.
+            log grows by more than this size before the follower catches up, the follower receives
+            one snapshot after another.
         snapshot_chunk_size: Size of a snapshot chunk, further limited by `append_size_max`.
         snapshot_chunks_max: Maximum number of snapshot chunks in flight to one follower.
         snapshot_size_max: Maximum size of a received snapshot. A follower rejects a larger snapshot
@@ -175,7 +179,7 @@ class Config:
             )
 
     def check_reload(self, later: Config) -> None:
-        """Check that a running server can switch from these settings to the new ones.
+        """Check that a running server can switch from these settings to `later`.
 
         Raises:
             ValueError: A setting that needs a restart differs: `lease_reads`, `quiescence`,

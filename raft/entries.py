@@ -20,10 +20,9 @@ from raft.membership.configuration import Configuration
 
 #: Maximum index and maximum term; both fit in a signed 64-bit integer.
 INDEX_MAX = TERM_MAX = 2**63 - 1
-#: First index and term of consecutive entries of one term.
+#: A run of consecutive entries that have the same term, as (first index, term).
 TermRun: TypeAlias = tuple[int, int]
-#: The index and the configuration of an internal entry; the configuration of an empty entry is
-#: None.
+#: An internal entry, as (index, configuration). The configuration is None for an empty entry.
 Mark: TypeAlias = tuple[int, Configuration | None]
 #: The nominal size of a configuration in bytes, for limits on the size of entries.
 CONFIGURATION_SIZE = 256
@@ -47,8 +46,8 @@ class EntryKind(Enum):
     EMPTY = "empty"
     """The no-op entry that begins a leader's term.
 
-    It commits the entries of earlier terms (paper 8). A witness also stores every command as an
-    empty entry.
+    Committing the no-op entry also commits the entries of earlier terms (paper 8). A witness also
+    stores every command as an empty entry.
     """
     CONFIGURATION = "configuration"
     """A configuration, which takes effect when applied. The payload is the change's context."""
@@ -61,7 +60,7 @@ class Entry:
     Attributes:
         term: The term of the leader that created the entry; at least 1.
         index: The position in the log, starting at 1.
-        payload: The command; for a configuration, the context that was given with the change.
+        payload: The command. In a configuration entry, the payload is the `Change.context`.
         kind: The type of the entry.
         configuration: The configuration, if `kind` is `CONFIGURATION`.
     """
@@ -105,8 +104,10 @@ class Entries(Sequence[Entry]):
     """An immutable sequence of consecutive log entries.
 
     Attributes:
-        first_index: Index of the first entry; if the sequence is empty, of the next entry.
-        runs: First index and term of each run of one term, in order; () for no entries.
+        first_index: Index of the first entry. For an empty sequence, the index that a first entry
+            would have.
+        runs: The (first index, term) of each run of entries with the same term, in order. Empty if
+            there are no entries.
         payloads: The payload of each entry. An empty entry has b"", and a configuration entry has
             the change's context.
         marks: Index and configuration of each internal entry, in order; the configuration is None
@@ -166,7 +167,7 @@ class Entries(Sequence[Entry]):
         return self.runs[-1][1] if self.runs else 0
 
     def term_at(self, index: int) -> int:
-        """Return the term of an entry, which must be in this sequence."""
+        """Return the term of the entry at `index`, which must be in this sequence."""
         assert self.first_index <= index <= self.last_index
         return self.runs[bisect_right(self.runs, index, key=index_of) - 1][1]
 
@@ -231,7 +232,7 @@ class Entries(Sequence[Entry]):
         return self._entry(indexes) if isinstance(indexes, int) else list(map(self._entry, indexes))
 
     def _entry(self, index: int) -> Entry:
-        """Return one entry."""
+        """Return the entry at log index `index`."""
         term, payload = self.term_at(index), self.payloads[index - self.first_index]
         at = bisect_left(self.marks, index, key=index_of)
         if at == len(self.marks) or self.marks[at][0] != index:

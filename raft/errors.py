@@ -74,7 +74,7 @@ class ConfigurationMismatch(RaftError):
     """The current configuration is not the one that the caller expected.
 
     Attributes:
-        expected: Index of the configuration that the caller named.
+        expected: The `expected_index` that the caller passed to `Raft.change`.
         actual: Index of the current configuration.
     """
 
@@ -109,7 +109,7 @@ class CompactionRefused(RaftError):
 
 
 class AlreadyBootstrapped(RaftError):
-    """The server has a log, a term or a configuration already."""
+    """`bootstrap` was called on a server that already has log entries or a nonzero term."""
 
 
 class CampaignRefused(RaftError):

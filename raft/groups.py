@@ -1,9 +1,9 @@
 """Runs many Raft groups in one process, with batched messages and writes and no idle traffic.
 
-`Groups` is a state machine with the same sans-I/O interface as `Raft`. It runs the timers of its
-groups, and combines their outputs into one frame per peer and one write for all groups. Its storage
-is `raft.wal.GroupStorage`. The groups are independent of each other, and the cost of an input does
-not depend on the number of idle groups.
+`Groups` is a state machine with the same sans-I/O interface as `Raft`. `Groups` runs the timers of
+all groups, and combines their outputs into one frame per peer and one disk write.
+`raft.wal.GroupStorage` stores those writes. The groups are independent of each other, and the cost
+of an input does not depend on the number of idle groups.
 
 Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats and quiescence.
 """
@@ -67,7 +67,7 @@ class UnknownGroup:
 
 @frozen
 class FrameRejected:
-    """A frame was dropped; `reason` is the reason of the `DecodeError`."""
+    """A frame could not be decoded and was dropped; `reason` is the `DecodeError.reason`."""
 
     reason: str
 
@@ -110,7 +110,7 @@ class _Group(Generic[_M]):
     """The scheduling state of one group.
 
     Attributes:
-        due: The deadline under which the group is in the heap, or None.
+        due: The group's current deadline in the timer heap, or None if it has no deadline.
         activity: The leader's term, last index and read count at `active_at`; None if unknown.
     """
 
@@ -190,7 +190,7 @@ class Groups(Generic[_M]):
         return self._touch(self._groups[group])
 
     def add(self, group: str, machine: _M, now: float) -> None:
-        """Add a group, whose state machine was created from `GroupStorage.stored(group)`.
+        """Add a group. The caller must create `machine` from `GroupStorage.stored(group)`.
 
         Raises:
             ValueError: The name is in use or invalid, the server ID differs from the other groups'
@@ -341,7 +341,7 @@ class Groups(Generic[_M]):
         """Report that everything up to `PersistGroups(seq)` is durable.
 
         Raises:
-            UnknownSequence: `poll` has not returned such a write.
+            UnknownSequence: `poll` has not returned a `PersistGroups` with this `seq`.
         """
         fetched = self._seq - sum(type(output) is PersistGroups for output in self._outputs)
         if type(seq) is not int or not 0 < seq <= fetched:
@@ -354,7 +354,9 @@ class Groups(Generic[_M]):
                     self._touch(group).persisted(group_seq, now)
 
     def unreachable(self, peer: str, now: float) -> None:
-        """Report that a server is down, so that its groups elect new leaders and can quiesce.
+        """Report to all groups that `peer` is down.
+
+        Groups that `peer` led then elect new leaders, and groups can quiesce without `peer`.
 
         Quiescent groups send no heartbeats, so they detect a failure only through this call. Any
         later frame from `peer`, even a delayed frame, cancels the report. Repeat the report while
@@ -368,7 +370,7 @@ class Groups(Generic[_M]):
                 self._touch(group).unreachable(peer, now)
 
     def reachable(self, peer: str, now: float) -> None:
-        """Report that a server is reachable again, so that its groups wake up and update it."""
+        """Report that `peer` is reachable again, so that quiescent leaders resume replication."""
         now = self._clock(now)
         if peer in self._down:
             del self._down[peer]

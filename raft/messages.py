@@ -1,8 +1,8 @@
 """The messages between servers, one slotted class each, named as in the Raft paper.
 
 Messages are created on hot paths, so they are not frozen; treat them as immutable. `Raft` does not
-check the types of their fields, so the decoder must (`raft.codec` does). Any value of the correct
-type is safe.
+check the types of their fields, so the decoder must (`raft.codec` does). No field value of the
+correct type makes `Raft.receive` raise.
 
 To add a message, write its class, append it to `Message`, define its encoding in `raft.codec`, and
 add its handler to `raft.server.server.HANDLERS`. A server that does not support the new message
@@ -75,8 +75,8 @@ class AppendEntries(Value):
 
     Attributes:
         prev_index: Index of the entry that precedes `entries`.
-        prev_term: Term of that entry.
-        entries: The entries.
+        prev_term: Term of the entry at `prev_index`.
+        entries: The entries to append.
         commit: The leader's commit index.
     """
 
@@ -108,12 +108,13 @@ class AppendEntriesResponse(Value):
     """A follower's acknowledgement of durable entries, or its report of a log mismatch.
 
     Attributes:
-        rejected: Whether the log did not match.
-        index: If accepted, the last index up to which the follower's durable log matches the
-            leader's; if rejected, the `prev_index` that didn't match.
-        hint_index: If rejected, where the leader should probe next: the follower's last index at or
-            before `index` whose term is not above `prev_term`.
-        hint_term: If rejected, the term of that entry; 0 if unknown.
+        rejected: Whether the follower's log failed the consistency check.
+        index: On success, the last index up to which the follower's durable log matches the
+            leader's log. On rejection, the `prev_index` that did not match.
+        hint_index: On rejection, the index at which the leader should probe next. This is the
+            follower's last index at or before `index` whose term is not above the request's
+            `prev_term`.
+        hint_term: On rejection, the term of the entry at `hint_index`; 0 if unknown.
         regressed: Whether the follower lost entries that it had acknowledged; if so, `index` is the
             last index that the follower is certain to have.
     """
@@ -212,7 +213,7 @@ class _Candidacy(_Message):
 
     Attributes:
         last_index: Index of the candidate's last entry.
-        last_term: Term of that entry.
+        last_term: Term of the candidate's last entry.
         commit: The candidate's commit index.
         commit_term: Term of the entry at `commit`. A receiver that has that entry commits it too.
         priority: The candidate's priority.
@@ -230,7 +231,7 @@ class _Vote(_Message):
     """The fields that vote and pre-vote responses share.
 
     Attributes:
-        granted: Whether the candidate gets the vote, or would get it.
+        granted: Whether the vote or pre-vote is granted.
         refusal: Why the vote was denied.
         commit: The voter's commit index.
         commit_term: Term of the entry at `commit`.
@@ -266,7 +267,10 @@ class RequestPreVote(_Candidacy):
 
 @attrs.define
 class RequestPreVoteResponse(_Vote):
-    """The response to `RequestPreVote`. It has the request's term if granted, else the voter's."""
+    """The response to `RequestPreVote`.
+
+    `term` is the request's term if the pre-vote is granted, and the voter's term otherwise.
+    """
 
 
 @attrs.define
@@ -318,7 +322,7 @@ class TimeoutNow(_Message):
     Attributes:
         index: Index of the last entry that the leader sent. If this message arrives before those
             entries, the receiver waits for the entries, because it cannot win the election without
-            them. 0 if the sender omitted the field.
+            them. The value is 0 if the sender omitted the field.
     """
 
     index: int = 0
@@ -351,7 +355,7 @@ class ReadIndexResponse(_Message):
     """The response to `ReadIndex`.
 
     Attributes:
-        request: The number from the `ReadIndex`.
+        request: The request ID from the `ReadIndex`.
         index: The read is linearizable once this index is applied.
         refused: Whether the request was rejected, because the server is not the leader or has too
             many pending reads.
@@ -380,7 +384,7 @@ class ProposeResponse(_Message):
     """The position of forwarded proposals in the leader's log, or why they were dropped.
 
     Attributes:
-        request: The number from the `Propose`.
+        request: The request ID from the `Propose`.
         log_term: Term of the proposals' entries.
         first_index: Index of the first entry.
         reason: Why the proposals were dropped, or None.
@@ -411,7 +415,7 @@ Message: TypeAlias = (
     | ProposeResponse
 )
 
-#: Every kind of message; the position is the number that the codec writes.
+#: All message classes. The codec encodes a message's kind as its position in this tuple.
 KINDS: tuple[type[Message], ...] = get_args(Message)
 
 for _kind in KINDS:

@@ -56,9 +56,9 @@ class SendMessage(Value):
 class Persist(Value):
     """Write this state durably, then call `persisted(seq)`.
 
-    `Persist`s must reach the disk in order. Several may share one sync and be reported together,
-    with the last `seq`. A server that cannot write must stop: never report a write that is not
-    durable.
+    `Persist`s must reach the disk in order. Several `Persist`s may share one sync, and one
+    `persisted` call with the last `seq` reports them all. A server that cannot write must stop:
+    never report a write that is not durable.
 
     Apply the fields in this order, atomically: `truncate_from`, `snapshot`, `entries`,
     `hard_state`. A snapshot that contradicts the log, or lies beyond its end, always comes with a
@@ -68,7 +68,8 @@ class Persist(Value):
         seq: The sequence number; the first is 1.
         hard_state: Replaces the stored hard state.
         snapshot: If not None, replaces the stored snapshot. Delete the entries up to its index.
-        entries: Replace all entries from `entries.first_index` on; may be empty.
+        entries: The entries to store, which replace all stored entries from `entries.first_index`
+            on. If `entries` is empty, no entry is replaced.
         truncate_from: If above 0, delete the entry at this index and all later ones.
         chunks: Only with `Stored.streaming`: snapshot chunks to append to their files and sync
             before the other fields are written.
@@ -134,7 +135,8 @@ class EntriesCommitted(Value):
     entries.
 
     Attributes:
-        entries: All committed entries; `commands()` returns only the application's entries.
+        entries: The newly committed entries, including internal entries. `commands()` returns only
+            the application's entries.
     """
 
     __match_args__ = ("entries",)
@@ -181,12 +183,12 @@ class SnapshotChunkRequested:
 
 @frozen
 class ProposalsLost:
-    """Entries that this server proposed as leader are lost: other entries replaced them.
+    """Entries that this server proposed as leader were replaced by another leader's entries.
 
     The entries will never take effect, so their commands can safely be proposed again.
 
     Attributes:
-        ids: The lost entries; consecutive, of one term.
+        ids: The IDs of the lost entries, which are consecutive and have the same term.
     """
 
     ids: LogIds
@@ -201,7 +203,7 @@ class ProposalsExpired:
     commands can safely be proposed again at another server.
 
     Attributes:
-        ids: The affected entries; consecutive, of one term.
+        ids: The IDs of the affected entries, which are consecutive and have the same term.
     """
 
     ids: LogIds
@@ -217,18 +219,25 @@ class Outcome(Enum):
     LOST = "lost"
     """Another leader's entries replaced the proposal, so it will never take effect."""
     EXPIRED = "expired"
-    """No response arrived in time: the proposal may or may not take effect."""
+    """The outcome is unknown: the proposal may or may not take effect.
+
+    Either `Config.forward_timeout` expired, or the entries were compacted before the server could
+    check them.
+    """
 
 
 @frozen
 class ForwardFinished:
-    """The outcome of a forwarded batch. For a committed batch, it follows `EntriesCommitted`.
+    """The outcome of a batch of proposals that was passed to `forward`.
+
+    For a committed batch, this event follows `EntriesCommitted`. A batch that was only partly
+    committed produces two events, first `COMMITTED` and then `LOST`.
 
     Attributes:
         request: The number that `forward` returned.
         outcome: The outcome of the batch.
         ids: The position of the batch in the log, if known.
-        reason: Why the batch was dropped.
+        reason: Why the batch was dropped; None unless `outcome` is `DROPPED`.
         leader: The leader, or None if the leader is unknown.
     """
 
@@ -246,7 +255,8 @@ class LogRegression:
     The server continues to receive entries, but neither votes nor campaigns until it has been
     demoted to a learner (or removed) and made a voter again. The server never votes in the term of
     that membership change. If the server also lost a vote in a later term, it could vote twice in
-    that term. The only way to prevent this is to replace the server with one that has a new ID.
+    that term. The only way to prevent a double vote is to replace the server with one that has a
+    new ID.
 
     Attributes:
         last_index: Index of the last entry in the local log.
@@ -279,9 +289,9 @@ class ReadFailure(Enum):
 
     NO_LEADER = "no leader is known"
     LEADER_CHANGED = "the leader changed meanwhile"
-    """Not reported, because the read is sent to the next leader. Exists for compatibility."""
+    """Never reported, because the read is resent to the next leader. Kept for compatibility."""
     REFUSED = "the asked leader could not tell"
-    """Not reported, because the read is retried. Exists for compatibility."""
+    """Never reported, because a rejected read is retried. Kept for compatibility."""
     EXPIRED = "no quorum answered in time"
 
 
@@ -302,7 +312,7 @@ class ReadReady:
 
 @frozen
 class ReadFailed:
-    """A read could not be confirmed.
+    """A read timed out before it became ready.
 
     Attributes:
         read: The number that `read` returned.
@@ -415,7 +425,7 @@ class TransferOutcome(Enum):
 
 @frozen
 class TransferFinished:
-    """A leadership transfer has ended. It was started by `transfer` or by `Config.priority`.
+    """A leadership transfer, started by `transfer` or by `Config.priority_transfer`, has ended.
 
     Attributes:
         to: The transferee.
@@ -440,11 +450,14 @@ class QuiescenceChanged:
 
 @frozen
 class MessageRejected:
-    """A message was dropped, and changed nothing.
+    """A message from a peer was dropped.
+
+    Before dropping the message, the server may have adopted its term or recorded its sender as the
+    leader.
 
     Attributes:
         source: The sender, according to the message.
-        kind: The message's class.
+        kind: The name of the message's class.
         reason: A short, stable description; a key of `Stats.rejected`.
     """
 

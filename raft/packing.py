@@ -38,7 +38,7 @@ _ONE_RUN = struct.Struct("<QQ")
 
 
 def describe_number(value: object) -> str:
-    """Format an untrusted version or kind for an error message.
+    """Format an untrusted version number or message kind for an error message.
 
     An integer is shown by value. Anything else is shown by type, because its size and depth are
     unbounded.
@@ -115,11 +115,14 @@ def _pack_marks(marks: Sequence[Mark], *, portable: bool) -> tuple[bytes, bytes,
 
 
 def pack_supplement(entries: Entries, snapshot: Configuration | None) -> tuple[bytes, ...]:
-    """Return the supplement: elements with the data that portable configurations omit, if any.
+    """Return the supplement: extra array elements with the data that portable encodings omit.
 
-    The elements follow all others in a message or a record, where a reader that does not support
-    them ignores them. The elements contain the full encoding of each configuration in `entries`,
-    and then of a snapshot's configuration.
+    A portable encoding of a configuration omits the cluster ID and the removed server IDs. The
+    result is empty if no configuration has either. Otherwise the supplement contains the full
+    encoding of each configuration in `entries`, followed by the full encoding of `snapshot`.
+
+    The supplement comes last in a message or a record, so a reader that does not support the
+    supplement ignores it.
     """
     configurations = _configurations(entries, snapshot)
     if not any(each.cluster_id or each.removed for each in configurations):
@@ -200,7 +203,7 @@ def _check_runs(runs: Sequence[TermRun], first: int, count: int) -> None:
 
 
 def _unpack_marks(empty: bytes, configured: bytes, lengths: bytes, blob: bytes) -> tuple[Mark, ...]:
-    """Return the marks of both kinds, in order."""
+    """Return the marks of empty entries and of configurations, sorted by index."""
     indexes = unpack_numbers(configured)
     encoded = unpack_strings(lengths, blob)
     if len(indexes) != len(encoded):

@@ -1,11 +1,11 @@
 """Deciding when a learner has caught up and can be promoted to a voter.
 
-Promoting a server before it has the log reduces availability: no quorum that needs the server can
-commit until the server has caught up. The server's lag at one moment is a poor measure because the
-log keeps growing, so progress is measured in rounds. A round ends when the learner has all entries
-that the leader had at the start of the round. Rounds get shorter if the learner is faster than the
-log grows. A round shorter than the election timeout shows that the promotion costs no more
-availability than a leader failure.
+Promoting a server before it has replicated the log reduces availability: no quorum that needs the
+server can commit until the server has caught up. The server's lag at one moment is a poor measure
+because the log keeps growing, so progress is measured in rounds. A round ends when the learner has
+all entries that the leader had at the start of the round. Rounds get shorter if the learner is
+faster than the log grows. A round shorter than the election timeout shows that the promotion costs
+no more availability than a leader failure.
 
 `CatchUp` tracks one learner. Pass the leader's `Status` to `observe` regularly, for example after
 each `AppendEntriesResponse` or on a timer.
@@ -85,7 +85,9 @@ class CatchUp:
         self._began = 0.0
 
     def observe(self, status: Status, now: float) -> Readiness:
-        """Check the learner's progress; a round lasts until a call observes its end.
+        """Check the learner's progress, and return whether the learner is ready for promotion.
+
+        A round is timed until the call that observes its end, so infrequent calls lengthen rounds.
 
         Args:
             status: The leader's status.
@@ -111,6 +113,6 @@ class CatchUp:
         return Readiness.TOO_SLOW if self.rounds == self._rounds_max else Readiness.CATCHING_UP
 
     def _begin(self, status: Status, now: float) -> None:
-        """Begin a round."""
+        """Begin a round, which ends when the learner reaches the leader's current last index."""
         self._target = status.last_index
         self._began = now

@@ -1,6 +1,6 @@
 """The `Raft` state machine: one server of a cluster, without sockets, clock, threads or disk.
 
-This module has the inputs, their validation and the queries. The protocol itself is in
+This module defines the inputs, their validation and the queries. The protocol itself is in
 `raft.server`.
 """
 
@@ -45,7 +45,7 @@ class Raft:
     queues outputs; `poll` returns the outputs one at a time. Keyword options follow the time.
 
     The driver handles each output at its own pace:
-    - `SendMessage`: send the message at any time, or drop it. Nothing has to be written first.
+    - `SendMessage`: send the message at any time, or drop it. No disk write has to precede it.
     - `Persist`: write the state, in order, then call `persisted(seq)`. Several writes may share one
       sync (group commit). Outputs that depend on the write are withheld until then.
     - events: apply `EntriesCommitted` and `SnapshotInstalled` in order; the others are
@@ -179,7 +179,7 @@ class Raft:
 
     @property
     def snapshot(self) -> Snapshot | None:
-        """The last snapshot."""
+        """The latest snapshot, or None if this server has no snapshot."""
         return self._core.snapshot
 
     @property
@@ -243,7 +243,7 @@ class Raft:
     # --- outputs and time --------------------------------------------------------------------
 
     def poll(self) -> Output | None:
-        """Return the oldest output not yet fetched, or None.
+        """Remove and return the oldest queued output; return None if the queue is empty.
 
         `SendMessage`, `Persist` and `EntriesCommitted` are built during this call, from all pending
         work; no other state changes.
@@ -262,7 +262,7 @@ class Raft:
         return None
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` is due, or None."""
+        """Return the time at which `handle_timeout` is due, or None if no timer is running."""
         return self._server.next_timeout()
 
     def handle_timeout(self, now: float) -> None:
@@ -291,7 +291,7 @@ class Raft:
         Outputs: the messages and events that waited for the write. Repeating a `seq` has no effect.
 
         Raises:
-            UnknownSequence: `poll` has not returned that `Persist`.
+            UnknownSequence: `poll` has not returned a `Persist` with this `seq`.
         """
         self._server.persisted(seq, now)
 
@@ -307,7 +307,7 @@ class Raft:
         self._server.unreachable(peer)
 
     def reachable(self, peer: str, now: float) -> None:
-        """Report that a server is reachable again. A quiescent leader wakes to update it."""
+        """Report that `peer` is reachable again. A quiescent leader wakes to replicate to it."""
         self._core.clock(now)
         self._server.reachable(peer)
 
@@ -320,7 +320,7 @@ class Raft:
     def snapshot_chunk_read(
         self, request: SnapshotChunkRequested, chunk: bytes, now: float
     ) -> None:
-        """Pass the chunk that was requested; it is dropped if the follower no longer needs it.
+        """Supply the chunk for `request`. The chunk is dropped if the follower no longer needs it.
 
         Outputs: `SendMessage` with the chunk.
 
@@ -391,7 +391,7 @@ class Raft:
         return number
 
     def read(self, now: float, *, lease: bool = False) -> int:
-        """Begin a linearizable read, at any server.
+        """Begin a linearizable read. This server does not have to be the leader.
 
         Args:
             now: The current time.
@@ -455,7 +455,7 @@ class Raft:
         """Request that the storage delete a snapshot file that `compact` has not accepted.
 
         Raises:
-            ValueError: The server does not stream snapshots, or uses the file.
+            ValueError: The server does not stream snapshots, or `file` is still in use.
         """
         check_type(file, SnapshotFile, "file")
         check_snapshot(0, file, streaming=self._core.streaming)
@@ -480,13 +480,13 @@ class Raft:
     def bootstrap(self, configuration: Configuration, now: float) -> None:
         """Bootstrap a new cluster: the configuration becomes the first entry of the log.
 
-        Call this method on one voter, or on several with the same configuration. The other servers
-        receive the configuration from the leader. Never call it on a server that is to join a
-        cluster.
+        Call this method on one voter, or on several voters with the same configuration. The other
+        servers receive the configuration from the leader. Never call it on a server that is to join
+        a cluster.
 
-        Without a `cluster_id`, a single server generates a random ID, and several servers derive
-        the ID from the configuration. Clusters with equal server IDs and addresses therefore need
-        an explicit `cluster_id` to be distinguishable.
+        Without a `cluster_id`, a one-member cluster gets a random ID, and a larger cluster gets an
+        ID derived from the configuration. Clusters with equal server IDs and addresses therefore
+        need an explicit `cluster_id` to be distinguishable.
 
         Raises:
             AlreadyBootstrapped: The server has a log or a nonzero term.
@@ -531,7 +531,7 @@ class Raft:
         Raises:
             NotLeader: This server is not the leader; retry at the exception's `leader`.
             ChangePending: An earlier change has not yet taken effect.
-            ConfigurationMismatch: The configuration is not the expected one.
+            ConfigurationMismatch: `configuration_index` differs from `expected_index`.
             ChangeRefused: The configuration does not allow the change.
             ProposalDropped: Leadership is being transferred.
         """
@@ -549,8 +549,8 @@ class Raft:
         then, the leader accepts no proposals.
 
         Raises:
-            TransferRefused: `to` cannot be the leader, or is the leader already.
-            NotLeader: No leader is known to forward the request to.
+            TransferRefused: This server is the leader, and `to` is this server or is not electable.
+            NotLeader: This server is not the leader and does not know the leader.
         """
         core = self._core
         check_id(to)
@@ -594,7 +594,7 @@ class Raft:
         """Assume that the leader has failed, so that a new one can be elected immediately.
 
         Raises:
-            CampaignRefused: The leader may have a lease.
+            CampaignRefused: `Config.lease_reads` is enabled, so the leader may hold a lease.
         """
         core = self._core
         if core.config.lease_reads:
@@ -614,7 +614,7 @@ class Raft:
         and metadata, and all other members are recorded as removed.
 
         Raises:
-            ValueError: This server could not be the leader, or the cluster ID differs.
+            ValueError: This server is not electable in `configuration`, or the cluster ID differs.
             CampaignRefused: The term has reached its maximum.
         """
         core = self._core
@@ -632,7 +632,7 @@ class Raft:
         return LogId(core.term, core.log.last_index)
 
     def _forced(self, configuration: Configuration) -> Configuration:
-        """Return a forced configuration, completed from the last configuration in the log."""
+        """Return `configuration` with missing details copied from the log's last configuration."""
         core = self._core
         if core.cluster_id and configuration.cluster_id not in ("", core.cluster_id):
             raise ValueError(f"the cluster ID is {core.cluster_id!r} and cannot change")
@@ -659,8 +659,8 @@ class Raft:
     def reload(self, config: Config, now: float) -> None:
         """Replace the `Config` without a restart, in any role.
 
-        Pending reads, transfers and forwarded proposals keep their deadlines, and a snapshot that
-        is being sent keeps its chunks.
+        Pending reads, transfers and forwarded proposals keep their deadlines, and a snapshot
+        transfer in progress keeps its chunk size.
 
         Raises:
             ValueError: `Config.check_reload` rejects the new settings.

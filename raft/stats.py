@@ -10,14 +10,16 @@ class Stats:
     """Counters since the `Raft` object was created.
 
     Attributes:
-        elections: Elections started; `pre_votes`: pre-vote rounds started.
+        elections: Elections started.
+        pre_votes: Pre-vote rounds started.
         elections_won: Elections won.
-        proposed: Entries appended as leader.
+        proposed: Commands that this server appended to the log as leader.
         appends_rejected: `AppendEntries` messages that failed this server's consistency check.
         truncated: Entries removed because they conflicted with a leader's log.
         snapshots_sent: Snapshot transfers to followers that were started.
         snapshots_installed: Snapshots received and installed.
-        reads: Reads that succeeded; `reads_failed`: reads that failed.
+        reads: Reads that succeeded.
+        reads_failed: Reads that failed.
         gated_dropped: Messages dropped because too many were waiting for a disk write.
         rejected: Messages that were rejected, by reason.
     """
@@ -36,5 +38,5 @@ class Stats:
     rejected: dict[str, int] = Factory(dict)
 
     def reject(self, reason: str) -> None:
-        """Count one rejection."""
+        """Count one message that was rejected for `reason`."""
         self.rejected[reason] = self.rejected.get(reason, 0) + 1

@@ -24,9 +24,9 @@ class PeerStatus:
         id: The member.
         match: The last index up to which the member's durable log matches the leader's.
         next: Index of the next entry to send.
-        state: How entries are sent.
+        state: The replication state: probe, replicate or snapshot.
         inflight: Number of unacknowledged messages with entries.
-        inflight_size: Size of the entries in those messages.
+        inflight_size: Total size of the entries in the unacknowledged messages, in bytes.
         silent_for: Seconds since the member's last response.
         is_learner: Whether the member is a learner.
         waiting_for: Why replication to the member is paused; "" if it is not paused.
@@ -55,16 +55,16 @@ class Status:
         id: The server.
         role: Follower, pre-candidate, candidate or leader.
         term: The current term.
-        voted_for: The candidate that the server voted for in that term, or None.
+        voted_for: The candidate that the server voted for in `term`, or None.
         leader: The leader, or None if the leader is unknown.
         commit_index: The highest index that is known to be committed.
         applied_index: The last index that `poll` has returned to the application.
         durable_index: The last index that is durable on this server.
         first_index: Index of the first entry in memory.
         last_index: Index of the last entry.
-        snapshot_index: Last index that the last snapshot covers; 0 without one.
+        snapshot_index: Last index that the last snapshot covers; 0 if there is no snapshot.
         configuration: The current configuration.
-        configuration_index: Index of the entry with that configuration.
+        configuration_index: Index of the entry that contains `configuration`.
         regressed: Whether the server lost entries and may not vote.
         quiescent: Whether the group has stopped its heartbeats and timers.
         transferee: The server that leadership is being transferred to, or None.
@@ -113,7 +113,7 @@ def peer_statuses(core: Core, leader: Leader | None) -> tuple[PeerStatus, ...]:
 
 
 def _waiting_for(core: Core, peer: Progress) -> str:  # noqa: PLR0911  # one for each cause
-    """Return why a member gets no entries right now."""
+    """Return why replication to a member is paused, or "" if it is not paused."""
     config = core.config
     is_silent = core.now - peer.heard_at >= config.election_timeout
     if is_silent and (not core.quiescent or peer.id in core.down):

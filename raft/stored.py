@@ -26,13 +26,13 @@ class HardState:
 
     Attributes:
         term: The current term.
-        voted_for: The candidate that the server voted for in that term, or None.
+        voted_for: The candidate that the server voted for in `term`, or None.
         commit: An index known to be committed. The value may be stale, but is at least the commit
-            index at the time of the last `Persist` with entries. The reason is that a server with a
-            later configuration in its log must know that the earlier configuration is committed
-            (`raft.server.applying`).
-        regressed: Whether the server lost entries it had acknowledged, and so may not vote until
-            it has been a learner.
+            index at the time of the last `Persist` with entries. That lower bound is needed because
+            a server with a configuration entry in its log must know that the preceding
+            configuration is committed (`raft.server.applying`).
+        regressed: Whether the server lost entries that it had acknowledged. Such a server may not
+            vote until it has been demoted or removed, and then made a voter again.
     """
 
     term: int = 0
@@ -89,7 +89,7 @@ class SnapshotChunk:
     """A part of a leader's snapshot, to be appended to a file.
 
     Attributes:
-        name: The file, as in `SnapshotFile`.
+        name: The file's name, as in `SnapshotFile.name`.
         offset: The file's size before this chunk; 0 creates the file.
         data: The bytes to append.
     """
@@ -100,7 +100,7 @@ class SnapshotChunk:
 
 
 class _NotTheState(bytes):
-    """A file reference that an application cannot mistake for its state."""
+    """A file reference for which `bytes()` raises, so that it cannot be mistaken for the state."""
 
     __slots__ = ()
 
@@ -118,7 +118,7 @@ class Snapshot:
         configuration: The configuration as of `index`.
         configuration_index: Index of the entry with that configuration; at most `index`.
         data: The application's state. In a streamed snapshot, `data` is a short reference to
-            `file`, which a storage keeps like any other data.
+            `file`, and the storage saves that reference like ordinary snapshot data.
     """
 
     index: int
@@ -161,8 +161,8 @@ class Stored:
         applied: The last index that the application's own durable state includes; 0 if the
             application keeps its state in memory. If `applied` is below the snapshot's index, the
             server begins with `SnapshotInstalled`. Later committed entries are delivered again.
-        streaming: Whether the storage handles `Persist.chunks` and `Persist.obsolete_files`. This
-            turns on streamed snapshots; `raft.wal.StreamingStorage` sets it.
+        streaming: Whether the storage handles `Persist.chunks` and `Persist.obsolete_files`. If
+            true, the server uses streamed snapshots. `raft.wal.StreamingStorage` sets this field.
     """
 
     hard_state: HardState = field(factory=HardState)

@@ -1,7 +1,7 @@
 """A base class for values that are created per entry and have a handwritten constructor.
 
-mypyc compiles a handwritten constructor, which makes the constructor five times faster, but cannot
-compile a constructor that attrs generates. All other values are attrs classes.
+A handwritten constructor is five times faster when mypyc compiles it. mypyc cannot compile a
+constructor that attrs generates. All other values are attrs classes.
 """
 
 from __future__ import annotations

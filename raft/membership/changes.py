@@ -1,4 +1,4 @@
-"""Membership changes: single changes, and batches of them.
+"""Membership changes: single changes such as `AddVoter`, and `Change`, which combines them.
 
 This module defines the kinds of change and the reasons to reject a change. `Configuration` applies
 the changes. A `Change` is never replicated: the log contains the resulting configuration.
@@ -23,7 +23,7 @@ ID_BYTES_MAX = 255
 """Maximum size of a server ID in bytes, encoded as UTF-8."""
 
 MEMBERS_MAX = 1024
-"""Maximum number of servers in one set of a configuration, and of single changes in a `Change`."""
+"""Maximum length of each ID list of a `Configuration`, and of the single changes in a `Change`."""
 
 CONTEXT_BYTES_MAX = 65536
 """Maximum size of `Change.context`, in bytes."""
@@ -130,7 +130,7 @@ class Transition(Enum):
     """Whether a change goes through a joint configuration, and how it leaves that configuration."""
 
     AUTO = "auto"
-    """Like `IMPLICIT` if there are several single changes; otherwise, no joint configuration."""
+    """Like `IMPLICIT` if `Change.changes` has several items; otherwise make a simple change."""
     IMPLICIT = "implicit"
     """Use a joint configuration, which the leader leaves automatically as soon as possible."""
     EXPLICIT = "explicit"
@@ -138,7 +138,7 @@ class Transition(Enum):
 
 
 def _check_changes(changes: Iterable[SingleChange]) -> tuple[SingleChange, ...]:
-    """Return the single changes as a tuple."""
+    """Validate the number and types of single changes, and return them as a tuple."""
     checked = tuple(changes)
     if len(checked) > MEMBERS_MAX:
         raise ValueError(f"{len(checked)} single changes exceed the limit of {MEMBERS_MAX}")
@@ -160,8 +160,8 @@ class Change:
         updates: The `UpdateMember` and `SetClusterId` changes, which are applied last. The
             constructor also accepts them among `changes`.
         transition: Whether to go through a joint configuration.
-        context: Application-defined bytes, at most `CONTEXT_BYTES_MAX`. Snapshots do not store
-            them.
+        context: Application-defined bytes, at most `CONTEXT_BYTES_MAX`. Snapshots do not store the
+            context.
 
     >>> Change([AddVoter("n4"), RemoveMember("n1")]).enters_joint
     True
@@ -201,7 +201,7 @@ class Change:
 
     @property
     def leaves_joint(self) -> bool:
-        """Whether this is the change that ends a joint configuration, whatever its context."""
+        """Whether this change leaves a joint configuration; `context` is not considered."""
         return not (self.changes or self.updates) and self.transition is Transition.AUTO
 
     @property

@@ -5,8 +5,8 @@ entering a joint configuration, and leaving a joint configuration. `raft.server`
 change may be proposed.
 
 A joint configuration has two sets of voters, and every decision needs a majority of each set. A
-voter that is demoted stays a voter of the old set until the joint configuration is left; only then
-does it become a learner (`learners_next`).
+voter that is demoted stays a voter of the old set until the joint configuration is left. Until
+then, the voter is listed in `learners_next`, and afterwards it is a learner.
 
 Witnesses are an extension of the dissertation: they vote and acknowledge entries without storing
 payloads. No quorum may consist only of witnesses, so every committed payload is stored on at least
@@ -86,19 +86,19 @@ def _sorted_ids(servers: Iterable[str]) -> tuple[str, ...]:
 
 
 def _removed_ids(servers: Iterable[str]) -> tuple[str, ...]:
-    """Return valid IDs in their original order."""
+    """Validate IDs and return them in their original order."""
     ids = servers if isinstance(servers, str) else tuple(servers)
     _sorted_ids(ids)
     return tuple(ids)
 
 
 def _addresses(values: Mapping[str, str]) -> Mapping[str, str]:
-    """Return valid addresses as an immutable mapping."""
+    """Validate addresses and return them as an immutable mapping."""
     return ByServer({check_id(id_): check_address(value) for id_, value in _items(values)}) or _NONE
 
 
 def _metadata(values: Mapping[str, bytes]) -> Mapping[str, bytes]:
-    """Return valid metadata as an immutable mapping."""
+    """Validate metadata and return it as an immutable mapping."""
     return (
         ByServer({check_id(id_): check_metadata(value) for id_, value in _items(values)}) or _NONE
     )
@@ -132,7 +132,7 @@ class Configuration:
         learners: Servers that receive the log and don't vote; disjoint from both kinds of voters.
         learners_next: Outgoing voters that become learners as soon as the joint configuration
             is left.
-        witnesses: Voters, new and outgoing, that store no payloads.
+        witnesses: The servers in `voters` or `voters_outgoing` that store no payloads.
         auto_leave: Whether the leader leaves the joint configuration automatically.
         addresses: The address of each member that has one, in any format that the driver chooses.
         metadata: Application-defined bytes for each member that has any.
@@ -192,19 +192,19 @@ class Configuration:
 
     @property
     def is_joint(self) -> bool:
-        """Whether decisions need two majorities."""
+        """Whether this is a joint configuration, in which decisions need two majorities."""
         return bool(self.voters_outgoing)
 
     @property
     def members(self) -> tuple[str, ...]:
-        """All servers that receive the log, in order."""
+        """The IDs of all voters, outgoing voters and learners, sorted."""
         if not (self.voters_outgoing or self.learners):
             return self.voters
         return tuple(sorted({*self.voters, *self.voters_outgoing, *self.learners}))
 
     @property
     def all_voters(self) -> tuple[str, ...]:
-        """All voters, new and outgoing, in order."""
+        """The IDs in `voters` and `voters_outgoing`, sorted and without duplicates."""
         if not self.voters_outgoing:
             return self.voters
         return tuple(sorted({*self.voters, *self.voters_outgoing}))
@@ -215,7 +215,7 @@ class Configuration:
         return is_voter and server not in self.witnesses
 
     def __str__(self) -> str:
-        """Return one line, in the form that etcd-raft prints."""
+        """Return a one-line description in the format that etcd-io/raft prints."""
 
         def listed(ids: Iterable[str]) -> str:
             return f"({' '.join(ids)})"
@@ -246,7 +246,10 @@ class Configuration:
         return self.simple(singles)
 
     def successor(self, change: Change, *, reuse_ids: bool = False) -> Configuration:
-        """Return the configuration that a leader proposes: `apply`, with `removed` updated.
+        """Return the configuration that a leader proposes for `change`.
+
+        The result equals `apply(change)`, but the members that the change removes are added to
+        `removed`. With `reuse_ids`, `removed` is cleared instead.
 
         Raises:
             ChangeRefused: The configuration does not allow the change.
@@ -256,7 +259,11 @@ class Configuration:
         return self.apply(change).retiring(self)
 
     def retiring(self, previous: Configuration) -> Configuration:
-        """Return this configuration, with all former members of `previous` listed as removed."""
+        """Return a copy of this configuration with `removed` updated from `previous`.
+
+        The new `removed` lists the members and removed IDs of `previous` that are not members of
+        this configuration, up to the last `MEMBERS_MAX`.
+        """
         members = set(self.members)
         gone = [id_ for id_ in (*previous.removed, *previous.members) if id_ not in members]
         return attrs.evolve(self, removed=gone[-MEMBERS_MAX:])
@@ -343,7 +350,7 @@ class Configuration:
         """Decode the result of `encode`.
 
         Raises:
-            ValueError: `data` is not an encoded configuration of this version.
+            ValueError: `data` is not an encoded configuration of a supported version.
         """
         elements = _unpack_elements(data)
         try:
@@ -357,10 +364,10 @@ class Configuration:
 
 
 def _unpack_elements(data: bytes) -> Sequence[Any]:
-    """Return the elements after the version.
+    """Decode a configuration's msgpack array, and return the elements after the version number.
 
     Raises:
-        ValueError: `data` is too large, malformed, or of another version.
+        ValueError: `data` is too large, malformed, or of an unsupported version.
     """
     if len(data) > _ENCODED_BYTES_MAX:
         raise ValueError(f"not an encoded configuration: more than {_ENCODED_BYTES_MAX} bytes")
@@ -413,7 +420,7 @@ class _Draft:
         """Apply changes in order.
 
         Raises:
-            ChangeRefused: A change is not allowed, or no voter is left after all of them.
+            ChangeRefused: A change is not allowed, or the changes leave no voter.
         """
         for change in changes:
             self._make_one(change)
@@ -530,6 +537,6 @@ class _Draft:
             self.witnesses.discard(server)
 
     def _refuse_witness(self, server: str) -> None:
-        """Raise if a change turns a witness into another kind of member."""
+        """Raise `ChangeRefused` if `server` is a witness, whose member type cannot change."""
         if server in self.witnesses:
             raise ChangeRefused(ChangeRefusal.WITNESS_FIXED)

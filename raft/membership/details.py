@@ -9,13 +9,13 @@ from collections.abc import Iterator, Mapping
 from typing import Final, TypeVar
 
 CLUSTER_ID_BYTES_MAX: Final = 64
-"""Maximum size of a cluster ID, as UTF-8."""
+"""Maximum size of a cluster ID in bytes, encoded as UTF-8."""
 
 ADDRESS_BYTES_MAX: Final = 1024
-"""Maximum size of a server's address, as UTF-8."""
+"""Maximum size of a server's address in bytes, encoded as UTF-8."""
 
 METADATA_BYTES_MAX: Final = 4096
-"""Maximum size of a server's metadata."""
+"""Maximum size of a server's metadata, in bytes."""
 
 _Value = TypeVar("_Value", str, bytes)
 

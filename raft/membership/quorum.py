@@ -2,8 +2,9 @@
 
 This module computes whether an election is decided, and which index a quorum has reached.
 
-An empty voter set never blocks a decision: it wins every vote and has reached every index. A
-non-joint configuration is therefore treated as a joint one without outgoing voters.
+An empty voter set never blocks a decision: the set is treated as granting every vote and as having
+reached every index. A non-joint configuration is therefore treated as a joint one without outgoing
+voters.
 
 Source: Raft dissertation 3.4 and 4.3; etcd-io/raft quorum/majority.go and quorum/joint.go.
 """
@@ -15,7 +16,10 @@ from enum import Enum
 from typing import TypeVar
 
 INFINITY = 2**64 - 1
-"""The value of an empty voter set. It exceeds every index, so the other set decides alone."""
+"""The result of `quorum_reached` for an empty voter set.
+
+The value exceeds every index, so the other voter set alone determines the result.
+"""
 
 Value = TypeVar("Value", int, float)
 
@@ -69,12 +73,14 @@ def vote_result(
     """Return whether an election is won, lost or undecided.
 
     Args:
-        votes: The responses by server; responses from non-voters are ignored.
+        votes: Whether each server that has responded granted its vote, by server ID. Responses from
+            non-voters are ignored.
         voters: The voters; in a joint configuration, the voters of the new configuration.
         outgoing: Voters of the old configuration; empty unless joint.
 
     Returns:
-        Won if a majority of each voter set granted its vote; lost if that is no longer possible.
+        `WON` if a majority of each voter set granted its vote, `LOST` if either majority is no
+        longer possible, and `PENDING` otherwise.
 
     >>> vote_result({"n1": True, "n2": False}, ("n1", "n2", "n3")).name
     'PENDING'

@@ -1,18 +1,20 @@
 """The internals of one server: the Raft paper, with one module per section.
 
-Suggested reading order:
+The modules are listed in a suggested reading order. Numbers are sections of the Raft paper.
 
 - `core`: the state of figure 2, which all modules share; `log`: the log entries.
 - `server`: the rules for servers, message dispatch, and the construction of the components.
 - `elections`: timers, campaigns and votes (5.2, 5.4.1; dissertation 9.6).
 - `leading`, `replication`, `progress`: the leader's rules (5.3, 5.4.2); `transfer`: leadership
   transfer (dissertation 3.10); `following`: the follower's rules (5.3).
-- `succession`: when a leader steps down on its own; `message_size`: message size limits.
-- `snapshot_sending`, `snapshot_receiving`: for followers that need compacted entries (7).
+- `succession`: when a leader steps down voluntarily; `message_size`: message size limits.
+- `snapshot_sending`, `snapshot_receiving`: snapshot transfer to followers that need compacted
+  entries (7).
 - `streaming`: when the file of a streamed snapshot may be deleted.
 - `durability`: what must be on disk before a message is sent; `applying`: delivery to the
   application, and when a configuration takes effect; `restoring`: the state after a restart.
-- `reads` (8; dissertation 6.4), which are confirmed by heartbeat `rounds` or by leases.
+- `reads`: linearizable reads (8; dissertation 6.4); `rounds`: the heartbeat rounds and leases that
+  confirm those reads.
 - `forwarding`: proposals made at followers; `open_proposals`: the outcomes of a former leader's
   proposals.
 """

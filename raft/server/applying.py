@@ -10,13 +10,13 @@ overlap, so the only danger is an election under a configuration that is two cha
 can win such an election:
 - a leader appends a configuration only after the previous one has taken effect on the leader, and
   is therefore committed;
-- a server with the later entry therefore learned from the same message that the earlier one is
-  committed, and stored both in the same `Persist`;
+- the message that carries the later configuration entry therefore also reports the earlier entry as
+  committed, and the receiver stores the entry and the commit index in the same `Persist`;
 - no server campaigns or becomes leader while a configuration that it knows to be committed has not
   taken effect;
 - so a candidate that is two changes behind lacks the later entry. The quorum that committed that
-  entry overlaps the candidate's quorum, and the common server denies its vote because its log is
-  more up to date.
+  entry overlaps the candidate's quorum, and a server in both quorums denies its vote because its
+  log is more up to date than the candidate's log.
 
 Source: Raft paper 5.3 (commit and last applied); etcd-io/raft for activating a configuration when
 it is applied. Deviation: the dissertation (4.1) activates a configuration as soon as the entry is
@@ -66,7 +66,7 @@ class Applying:
         self._render: Callable[[list[int]], EntriesCommitted] = self._render_batch
 
     def commit(self, index: int) -> None:
-        """Advance the commit index to `index`, which must be higher and within the log."""
+        """Set the commit index to `index`, which must be within the log and not yet committed."""
         core = self._core
         assert core.commit < index <= core.log.last_index
         core.commit = index
@@ -92,7 +92,7 @@ class Applying:
         self._applied()
 
     def _apply_up_to_configuration(self, upto: int) -> None:
-        """Deliver entries up to `upto` or the first configuration, which then takes effect."""
+        """Deliver entries up to `upto`, but stop at the first configuration and activate it."""
         core = self._core
         for index, configuration in core.log.marks(core.applied + 1, upto):
             if configuration is not None:
@@ -157,7 +157,7 @@ class Applying:
         self._open = None
 
     def resume(self, applied: int) -> None:
-        """Queue the stored snapshot if the application's own state, at `applied`, is older."""
+        """Queue the stored snapshot if it is ahead of `applied`, the application's own index."""
         core, snapshot = self._core, self._core.snapshot
         if snapshot is not None and applied < snapshot.index:
             self.fetched = max(applied, 0)

@@ -41,15 +41,16 @@ class Core:
         log: The entries. Persistent.
         snapshot: The last snapshot. Persistent.
         commit: Index up to which the log is known to be committed (commitIndex).
-        applied: Index up to which the log was delivered (lastApplied); at most `commit`.
+        applied: Index up to which entries were queued for the application (lastApplied); at most
+            `commit`.
         configuration: The configuration as of `applied`, which determines the voters and followers.
-        configuration_index: Index of the entry with that configuration.
+        configuration_index: Index of the entry that contains `configuration`.
         cluster_id: The ID of this server's cluster, or "" while it is unknown.
         streaming: Whether snapshots from leaders are written to files.
         nonce: A random number that is generated once per start.
         role: Follower, pre-candidate, candidate or leader.
         leader: The leader of `term`, or None if it is not known.
-        leader_heard_at: Time of the last message from that leader, in seconds.
+        leader_heard_at: Time of the last message from a leader, in seconds.
         quiescent: Whether the group has stopped its heartbeats and timers.
         down: Members that the driver reported as unreachable and that have sent nothing since.
         outputs: The outputs and intents that were not yet polled, oldest first.
@@ -97,10 +98,10 @@ class Core:
         self._number = self.nonce = self.rng.getrandbits(48)
 
     def clock(self, now: Time) -> None:
-        """Advance the time to `now`, unless the time is already later.
+        """Advance `self.now` to `now`, unless `self.now` is already later.
 
         Raises:
-            ValueError, TypeError: `now` is not a time.
+            ValueError, TypeError: `now` is out of range, or is not a number.
         """
         time = check_time(now)
         if time > self.now:  # noqa: PLR1730  # hot
@@ -115,7 +116,7 @@ class Core:
         self.outputs.append(SendMessage(message))
 
     def reject(self, message: Any, reason: str) -> None:
-        """Drop a message: count it and report why."""
+        """Count a dropped message, and emit `MessageRejected` with `reason`."""
         self.stats.reject(reason)
         source = getattr(message, "source", "")
         self.outputs.append(MessageRejected(source, type(message).__name__, reason))

@@ -4,8 +4,8 @@ This module builds the `Persist`s and withholds the messages that depend on them
 
 The state that a message reports must be durable before the message is sent: terms, votes,
 acknowledged entries, and a candidate's whole log. A message passed to `send_when_durable` therefore
-waits for all writes that are pending at that moment. Other messages, notably a leader's entries,
-are sent immediately, so the leader and the followers write in parallel.
+waits for all writes that are pending at that moment. Other messages, notably a leader's
+`AppendEntries`, are sent immediately, so the leader and the followers write in parallel.
 
 After a truncation, earlier writes no longer make the removed entries durable. An entry with the
 same index and term may be appended again, and is then durable only after its own write. This avoids
@@ -13,8 +13,8 @@ an ABA problem.
 
 Source: Raft paper figure 2 ("updated on stable storage before responding"); dissertation 10.2.1;
 etcd-io/raft's asynchronous storage writes. Deviation: etcd sends vote requests before the log that
-they report is durable. A candidate that then crashes can be elected without entries that its voters
-have.
+the requests describe is durable. A candidate that then crashes can be elected although it lacks
+entries that its voters have.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class Durability:
 
     @property
     def is_idle(self) -> bool:
-        """Whether everything is durable."""
+        """Whether all state changes have been written and reported as durable."""
         return not self._dirty and self._confirmed == self._seq
 
     @property
@@ -94,7 +94,7 @@ class Durability:
     # --- state changes
 
     def changed(self, size: int = 0) -> None:
-        """Queue a write of the hard state and all new entries, which grew by `size` bytes."""
+        """Queue a write of the hard state and new entries; add `size` bytes to the backlog."""
         self._dirty = True
         self._taken_size += size
         if not self._queued and len(self._outstanding) < self._core.config.persists_max:
@@ -130,7 +130,10 @@ class Durability:
         return size if seq > self._confirmed else 0
 
     def replaced(self, snapshot: Snapshot, kept: int) -> None:
-        """Queue a write of a leader's snapshot to replace the log, which matched up to `kept`."""
+        """Queue a write of a leader's snapshot that replaces the log.
+
+        `kept` is the last index up to which the replaced log is known to match the leader's log.
+        """
         self._take_back(kept)
         self._snapshot = self.snapshot_due = snapshot
         self._snapshot_seq = self._seq + 1
@@ -151,8 +154,8 @@ class Durability:
         """Limit the durable index of all earlier writes to `index`.
 
         Waiting acknowledgements stay queued. Acknowledgements of earlier terms were already
-        dropped, and the others cover entries of the current leader, which never replaces its own
-        entries.
+        dropped, and the remaining acknowledgements cover entries of the current leader, which never
+        replaces its own entries.
         """
         self.index = min(self.index, index)
         self._outstanding = deque(
@@ -182,9 +185,9 @@ class Durability:
     def send_when_durable(self, message: Message) -> None:
         """Queue a message once all currently pending writes are durable.
 
-        A message to this server is its own vote in a new term, which counts only once it is
-        durable, like any other vote. If too many messages are waiting, the message is dropped,
-        unless it is this server's own vote, of which there is only one.
+        The only message that this server addresses to itself is its own vote in a new term. Like
+        any other vote, that vote counts only once it is durable. If too many messages are waiting,
+        `message` is dropped, unless it is this server's own vote.
         """
         core, seq = self._core, self._seq + self._dirty
         if seq <= self._confirmed:
@@ -216,7 +219,7 @@ class Durability:
     # --- inputs
 
     def confirm(self, seq: Any, now: Time) -> Snapshot | None:
-        """Record that everything up to a `Persist` is durable.
+        """Record that all writes up to and including `Persist(seq)` are durable.
 
         Returns:
             The leader's snapshot that this write made durable, if any.

@@ -1,6 +1,6 @@
 """A buffer for messages that arrive before the entries that they depend on.
 
-This module holds those messages and limits how long a gap may last.
+This module holds those messages and limits how long a gap in the log may last.
 
 Datagrams and multi-connection transports reorder messages. Without this buffer, each early message
 would be rejected, and the leader would resend everything in flight. Buffering a message is
@@ -20,9 +20,10 @@ class EarlyMessages:
     """The current leader's messages that wait for earlier entries.
 
     Attributes:
-        messages: The messages with their sizes, by the index that the log has to reach first. The
-            buffer holds at most `Config.inflight_messages_max` messages and
-            `Config.inflight_size_max` bytes, the limits of a leader's in-flight window.
+        messages: The buffered messages with their sizes, keyed by the index that the log must reach
+            before each message can be handled. The buffer is full once it holds
+            `Config.inflight_messages_max` messages or `Config.inflight_size_max` bytes, which are
+            the limits of a leader's in-flight window.
     """
 
     def __init__(self, core: Core) -> None:
@@ -60,7 +61,7 @@ class EarlyMessages:
         return True
 
     def pop(self) -> AppendEntries | TimeoutNow | None:
-        """Remove and return the first message, if the log has caught up with it; else None."""
+        """Remove and return the first message if the log has reached its index; else None."""
         first = min(self.messages)
         if self._term != self._core.term:
             self._forget()

@@ -1,7 +1,7 @@
 """Elections: timers, campaigns and votes.
 
-The term, the vote and the role change only in this module. The module uses the log only to decide
-which of two logs is more up to date.
+All role changes and term changes of a running server happen in this module. The module reads the
+log, but never modifies it.
 
 Source: Raft paper 5.2 and 5.4.1; dissertation 3.10 (transfer), 4.2.3 and 6.2 (stickiness), 9.6
 (pre-vote); raft-rs for priorities and for the commit index in votes. Without that commit index, a
@@ -44,7 +44,7 @@ class Elections:
         begin_leading: Called when an election is won.
         end_leading: Called before a leader becomes a follower.
         not_a_member: Called when a voter refused because its configuration lacks this server.
-        restarted: Whether the server has run before.
+        restarted: Whether the server restarted from a stored state with a nonzero term.
     """
 
     def __init__(
@@ -76,13 +76,14 @@ class Elections:
     # --- roles: the only place where term, vote and role change
 
     def become_follower(self, term: int, leader: str | None, cause: Cause) -> None:
-        """Follow `leader`, or wait for the leader of `term` if `leader` is None.
+        """Become a follower in `term`; `leader` is that term's leader, or None if unknown.
 
         The election timer restarts with a new random timeout, even if the later term came from a
-        candidate that this server does not vote for. This follows etcd; in the paper, the timer
-        keeps running. The restart gives the new term's candidate time to win, and makes candidates
-        that split the last vote choose new timeouts. A candidate cannot delay this server for long
-        in this way, because each delay requires a new term and a successful pre-vote.
+        candidate that this server does not vote for. This behaviour matches etcd. In the paper, the
+        timer keeps running. The restart gives the new term's candidate time to win, and makes
+        candidates that split the last vote choose new timeouts. A candidate cannot delay this
+        server for long in this way, because each delay requires a new term and a successful
+        pre-vote.
         """
         core = self._core
         if core.role is LEADER:
@@ -167,7 +168,7 @@ class Elections:
             self.become_follower(core.term, leader, Cause.LEADER_HEARD)
 
     def rearm(self) -> None:
-        """Restart the timer with the same timeout."""
+        """Restart the election timer without choosing a new random timeout."""
         self._waiting_since = self._core.now
 
     @property
@@ -318,13 +319,15 @@ class Elections:
         return core.leader is not None and silence < core.config.election_timeout
 
     def sticky_refusal(self, message: RequestVote | RequestPreVote) -> Refusal:
-        """Return why a later term's candidate is denied outright (dissertation 4.2.3).
+        """Return why leader stickiness denies a candidate of a later term, or `Refusal.NONE`.
 
-        A request from the leader itself, or one caused by a leadership transfer, is considered.
-        Without check-quorum, every request is considered, including pre-votes (as in etcd;
-        dissertation 9.6 always applies stickiness). The reason is that a leader without a quorum
-        then never steps down, and the few servers still in contact with it would block a new
-        election.
+        Stickiness (dissertation 4.2.3) does not apply to a request from the leader itself, or to a
+        request caused by a leadership transfer.
+
+        Without check-quorum, stickiness applies to no request, not even to a pre-vote. A leader
+        that has lost its quorum then never steps down, so the few servers still in contact with
+        that leader would block a new election. etcd makes the same exception, but dissertation 9.6
+        does not.
         """
         core = self._core
         transfer = type(message) is RequestVote and message.transfer
@@ -340,10 +343,9 @@ class Elections:
     def on_request(self, message: RequestVote | RequestPreVote) -> None:
         """Vote, at most once per term, for a candidate with an up-to-date log (paper 5.4.1).
 
-        At this point, the term of a `RequestVote` is the current term. A pre-vote request changes
-        no state; it only queries whether this server would vote. The server votes even if its own
-        configuration does not list it as a voter, because the candidate's configuration may be
-        newer.
+        The caller has already adopted the term of a `RequestVote`. A pre-vote request changes
+        neither the term nor the vote. The server votes even if its own configuration does not list
+        it as a voter, because the candidate's configuration may be newer.
         """
         core = self._core
         refusal = self._refusal(message)
@@ -395,7 +397,7 @@ class Elections:
         )
 
     def _learn_commit(self, commit: int, commit_term: int) -> None:
-        """Adopt another server's commit index if the local entry there has the same term."""
+        """Advance the commit index to `commit` if the local entry at `commit` has `commit_term`."""
         core = self._core
         if commit > core.commit and core.log.term_at(commit) == commit_term:
             self._applying.commit(commit)

@@ -17,7 +17,9 @@ from raft.server.elections import Elections
 
 
 class Following:
-    """Keeps the log in sync with the leader's. All messages are from the current term's leader.
+    """Keeps a follower's log in sync with the leader's log.
+
+    The caller must pass only messages from the current term's leader.
 
     Attributes:
         early: Messages that arrived before the entries that they depend on.
@@ -77,7 +79,7 @@ class Following:
         self._durability.acknowledge(message.source, last_new)
 
     def _on_first_match(self, message: AppendEntries) -> None:
-        """Record that the logs agree in this term, and report any priority to the new leader."""
+        """Record that the logs agree in this term, and send the leader any nonzero priority."""
         self._agreed_term = message.term
         if self._core.config.priority:
             # The group may quiesce before the first heartbeat requests a response.
@@ -164,7 +166,7 @@ class Following:
             core.emit(QuiescenceChanged(quiescent=True))
 
     def respond(self, leader: str, heartbeat_round: int) -> None:
-        """Send the leader a heartbeat response, which also reports this server's condition."""
+        """Send the leader a heartbeat response with this server's `regressed` flag and priority."""
         core = self._core
         core.send(
             HeartbeatResponse(

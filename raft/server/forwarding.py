@@ -1,7 +1,7 @@
 """Tracks proposals that a follower forwards to its leader, until their outcome is known.
 
 The network may lose a request or its response. If the network duplicates a request, the proposals
-are applied twice; only sessions prevent that.
+are applied twice, unless the application uses `raft.sessions`.
 
 Source: Raft dissertation 6.2; etcd-io/raft (MsgProp). Deviation: every outcome is reported.
 """
@@ -18,7 +18,7 @@ from raft.server.leading import Leader
 
 
 class _Batch:
-    """One forwarded batch: its size, its deadline, and its position in the log."""
+    """One forwarded batch: its number of proposals, its deadline, and its position in the log."""
 
     __slots__ = ("count", "due", "ids", "leader")
 
@@ -44,7 +44,7 @@ class Forwarding:
         self.batches: dict[int, _Batch] = {}
 
     def forward(self, payloads: tuple[bytes, ...], size: int, now: Time) -> int:
-        """Propose locally as the leader, or else forward; return the request number.
+        """Propose `payloads` locally or forward them to the leader; return the request number.
 
         Raises:
             ProposalDropped: Forwarding is off, too many batches are pending, or no leader is known.

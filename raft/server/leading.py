@@ -38,7 +38,7 @@ class Leader:
         core: The state that all components share.
         durability: Tracks how much of the local log is durable.
         applying: Notified of the commit index.
-        transfer: The transfer of leadership, if one was requested.
+        transfer: Tracks a pending leadership transfer.
         step_down: Ends this leadership.
         confirmed: Called with the latest round of heartbeats that a quorum acknowledged.
 
@@ -102,7 +102,7 @@ class Leader:
         return first
 
     def _check_room(self, count: int, size: int) -> None:
-        """Raise if proposals may not be appended now."""
+        """Raise `ProposalDropped` during a leadership transfer, or if the backlog is full."""
         self._check_no_transfer()
         core, config = self._core, self._core.config
         waiting, waiting_size = core.log.last_index - core.applied, self._backlog_size
@@ -161,7 +161,10 @@ class Leader:
         return LogId(core.term, index)
 
     def on_applied(self) -> None:
-        """Remove applied entries from the backlog; leave an applied joint configuration if due."""
+        """Remove applied entries from the backlog.
+
+        If an applied joint configuration has `auto_leave` set, also propose to leave it.
+        """
         backlog, core = self._backlog, self._core
         while backlog and backlog[0][0] <= core.applied:
             self._backlog_size -= backlog.popleft()[1]
@@ -190,10 +193,10 @@ class Leader:
         self.rounds.confirm()
 
     def _leave(self) -> None:
-        """Send the followers the commit index and step down; this server is no longer electable.
+        """Send the followers the commit index and step down, once this server is not electable.
 
-        The follower with the longest log takes over immediately, so the cluster need not wait for
-        an election timeout.
+        The electable follower that was sent the most entries is asked to campaign immediately, so
+        the cluster need not wait for an election timeout.
         """
         core, peers = self._core, self.replication.peers.values()
         for peer in peers:
@@ -271,7 +274,7 @@ class Leader:
                 self.transfer(successor, core.now)
 
     def on_reload(self, before: Config) -> None:
-        """Apply new intervals and limits."""
+        """Apply the intervals and limits of a reloaded `Config`."""
         core = self._core
         self._heartbeat_due = min(self._heartbeat_due, core.now + core.config.heartbeat_interval)
         self._quorum_due = self.replication.quorum_heard_at() + core.config.election_timeout
@@ -283,7 +286,7 @@ class Leader:
         """Transfer leadership to `to`, as soon as `to` has all entries (dissertation 3.10).
 
         Raises:
-            TransferRefused: `to` cannot be the leader.
+            TransferRefused: `to` is this server, or is not electable.
         """
         core = self._core
         if to == core.id:
@@ -357,7 +360,11 @@ class Leader:
         return idle
 
     def wake(self) -> None:
-        """Resume heartbeats. Treat reachable followers as active, since no responses were due."""
+        """Resume heartbeats after quiescence.
+
+        Reachable followers are treated as active, because no responses were expected from them
+        while the group was quiescent.
+        """
         core = self._core
         for peer in self.replication.peers.values():
             if peer.id not in core.down:

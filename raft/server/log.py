@@ -85,7 +85,7 @@ class Log:
         return self._memo
 
     def entries_within(self, first: int, last: int, count_max: int, size_max: int) -> Entries:
-        """Return as many entries from `first` on as the limits allow, and at least one."""
+        """Return the entries from `first` to `last` that fit the limits, but at least one entry."""
         if last >= first + count_max:
             last = first + count_max - 1
         found = self.entries(first, last)
@@ -98,9 +98,10 @@ class Log:
         return found.between(first, first + max(fitting, 1) - 1)
 
     def base_within(self, first: int, last: int, size_max: int) -> int:
-        """Return the smallest index >= `first` with at most `size_max` bytes from there to `last`.
+        """Return the lowest base index from `first` on that keeps at most `size_max` bytes.
 
-        An entry's size is its payload size plus `ENTRY_OVERHEAD`.
+        Only the entries after that index, up to `last`, are counted. An entry's size is its payload
+        size plus `ENTRY_OVERHEAD`.
         """
         begin = first - self.base_index
         payloads = self._payloads[begin : last - self.base_index]
@@ -172,7 +173,7 @@ class Log:
         return 0
 
     def extend(self, entries: Entries) -> None:
-        """Append entries that follow the last one."""
+        """Append `entries`, which must begin at `last_index + 1`."""
         assert entries.first_index == self.last_index + 1
         runs, payloads = entries.runs, entries.payloads
         if not self._runs or runs[-1][1] != self.last_term:
@@ -200,8 +201,8 @@ class Log:
     def last_not_above(self, index: int, term: int) -> tuple[int, int]:
         """Return the last index at or before `index` whose term is not above `term`, and its term.
 
-        That is the highest index at which two logs can match. The term is 0 if the entry is
-        compacted.
+        The result is the highest index at which this log can match a log that has `term` at
+        `index`. The returned term is 0 if the entry is compacted.
         """
         index = min(index, self.last_index)
         found = self.term_at(index)

@@ -13,7 +13,8 @@ from raft.config import Config
 from raft.entries import Entries
 from raft.membership.configuration import Configuration
 
-#: A limit below this value leaves too little room for a header, and applies to payloads only.
+#: An `append_size_max` below this value leaves too little room for a header, and applies to
+#: payloads only.
 ENCODED_LIMIT_MIN = 512
 # Maximum size of all fields except the server IDs, the entries, the chunk and configurations.
 _HEADER_SIZE = 208
@@ -59,7 +60,8 @@ def trim_entries(
 def chunk_size(config: Config, configuration: Configuration, to: str, source: str) -> int:
     """Return the size of the chunks of a snapshot that has `configuration`.
 
-    If the header alone exceeds the limit, smaller chunks would not help.
+    If the header alone exceeds `Config.append_size_max`, the result is
+    `Config.snapshot_chunk_size`, because smaller chunks would not fit either.
     """
     room = config.append_size_max - _header_size(to, source) - _configuration_size(configuration)
     if config.append_size_max < ENCODED_LIMIT_MIN or room <= 0:

@@ -1,7 +1,7 @@
 """Reports when entries that this server proposed as leader are lost or have an unknown outcome.
 
 This module tracks the ranges of entries whose outcome is undecided. `EntriesCommitted` reports the
-committed ones.
+committed entries.
 
 An entry is not yet lost when the next leader removes it from this server's log: another server may
 still have it, win a later election, and commit it. An entry is lost once a different entry is
@@ -27,7 +27,7 @@ class OpenProposals:
         self.ranges: list[LogIds] = []
 
     def add(self, term: int, first: int) -> None:
-        """Record the end of a leadership whose own entries begin at `first`."""
+        """Track the uncommitted entries from `first` on, when this server's leadership ends."""
         core = self._core
         first = max(first, core.commit + 1)
         if first <= core.log.last_index:
@@ -40,7 +40,10 @@ class OpenProposals:
             self._decide(ids)
 
     def _decide(self, ids: LogIds) -> None:
-        """Keep the undecided part of a range; all entries after a lost entry are lost too."""
+        """Report the lost entries of `ids`, and continue to track the undecided entries.
+
+        All entries after a lost entry are lost too.
+        """
         core, applied = self._core, self._core.applied
         term_at = core.log.term_at
         if ids.first > applied:
@@ -68,7 +71,7 @@ class OpenProposals:
             self._core.emit(ProposalsExpired(ids))
 
     def abandon(self, term: int, first: int) -> None:
-        """Report all unapplied entries of a leadership that ended because the disk stalled.
+        """Report the unapplied entries of `term` as expired, after the leader's disk stalled.
 
         Even the committed entries cannot be applied here until the disk recovers, so their clients
         must retry at the next leader.
@@ -84,9 +87,9 @@ class OpenProposals:
 
         Args:
             index: Last index of the snapshot. The outcome of entries before it stays unknown.
-            term: Term of the entry at `index`. This server's entries from `index` on are lost if
-                `term` differs from the term of its entry at `index`, or is later than the term of
-                those entries.
+            term: Term of the entry at `index`. This server's proposals from `index` on are lost in
+                two cases: its proposal at `index` has a term other than `term`, or the proposals
+                have a term earlier than `term`.
         """
         ranges, self.ranges = self.ranges, []
         for ids in ranges:

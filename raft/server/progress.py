@@ -37,7 +37,7 @@ class Progress:
         match: The last index up to which the follower's durable log matches the leader's (the
             paper's matchIndex). Invariant: match < next.
         next: Index of the next entry to send (nextIndex).
-        state: How entries are sent.
+        state: The replication state: PROBE, REPLICATE or SNAPSHOT.
         paused: In PROBE, whether a probe is waiting for its response.
         probe_due: Whether to send a message even without new entries, because the last responses
             may have been lost.
@@ -47,15 +47,15 @@ class Progress:
         round_due: The round of the heartbeat that is waiting to be sent; 0 if there is none.
         is_witness: Whether the follower is a witness, which receives no payloads.
         ends: The last index of each unacknowledged message with entries, in order.
-        inflight_size: Size of the entries in those messages.
+        inflight_size: Total size of the entries in the unacknowledged messages, in bytes.
         queued: Whether the output queue holds an intent to send to this follower.
         gone: Whether leadership has ended or the follower was removed. If so, nothing more is sent.
         intent: The reusable intent that sends to this follower.
         sending: The snapshot that is being sent, in SNAPSHOT.
         snapshot_index: Index of the last snapshot sent to the follower; 0 once the follower has
             caught up.
-        rejected_size: Size of the snapshot that the follower rejected last, if the follower has not
-            caught up since; else None.
+        rejected_size: Size of the last snapshot that the follower rejected. None if the follower
+            has rejected no snapshot, or has since entered REPLICATE.
         is_regressed: Whether the follower reported that it lost entries and does not vote.
         priority: The priority that the follower reported.
     """
@@ -123,7 +123,7 @@ class Progress:
         return self.inflight_size - self._sizes[-1]
 
     def acknowledged(self, index: int) -> bool:
-        """Record that the follower has all entries up to `index`; return whether that is new."""
+        """Record that the follower has all entries up to `index`; return whether `match` rose."""
         ends = self.ends
         if ends and ends[0] <= index:
             if ends[-1] <= index:
@@ -182,7 +182,7 @@ class Progress:
         self.next = self.match + 1
 
     def send_snapshot(self, sending: Any, index: int) -> None:
-        """Send a snapshot up to `index` instead of entries."""
+        """Enter SNAPSHOT to send a snapshot that ends at `index` instead of entries."""
         self._enter(SNAPSHOT)
         self.next = index + 1
         self.sending = sending

@@ -2,18 +2,18 @@
 
 This module holds the pending reads of the local application and, on a leader, of followers.
 
-A read is linearizable at an index if that index was the commit index of a leader that a quorum
-confirmed after the read began. The leader therefore records its commit index and starts a heartbeat
-round, which is shared by all reads that begin before the round is polled. The read may proceed once
-a quorum has acknowledged the round and the index is applied. A leader does not know the commit
-index until it has committed an entry of its own term, even in a single-server cluster.
+A read is linearizable at a leader's commit index if a quorum confirms that server's leadership
+after the read began. The leader therefore records its commit index and starts a heartbeat round,
+which is shared by all reads that begin before the round is polled. The read may proceed once a
+quorum has acknowledged the round and the index is applied. A leader does not know the commit index
+until it has committed an entry of its own term, even in a single-server cluster.
 
 A read is retried when the leader changes or a response may have been lost, so it fails only by
 timing out.
 
 Source: Raft dissertation 6.4; etcd-io/raft read_only.go. Deviations: rounds are numbered by the
 leader, so that a response to an earlier request cannot confirm a later one (etcd issue 20418), and
-a single-server cluster does not skip the own-term rule.
+even the leader of a single-server cluster first commits an entry of its own term.
 """
 
 from __future__ import annotations
@@ -167,7 +167,8 @@ class Reads:
     def on_heartbeat(self) -> None:
         """Resend the requests that the leader rejected or ignored for half an election timeout.
 
-        Requests without a response keep their numbers, so a late response is still valid.
+        A request that received no response is resent with the same request number, so a late
+        response is still valid.
         """
         core = self._core
         self._ask()

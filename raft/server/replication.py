@@ -80,7 +80,7 @@ class Replication:
     # --- members
 
     def update_members(self, next_index: int) -> None:
-        """Replicate to the members of the current configuration, and notify removed ones."""
+        """Update `peers` to match the current configuration, and notify removed members."""
         core = self._core
         configuration, before = core.configuration, self.peers
         self.peers = {}
@@ -214,7 +214,7 @@ class Replication:
         return Heartbeat(peer.id, core.id, core.term, commit, peer.match, round_due)
 
     def _next_entries(self, peer: Progress) -> AppendEntries | InstallSnapshot | None:
-        """Return the entries after those in flight, as far as the window allows."""
+        """Return the next message in REPLICATE, or None if there is nothing that may be sent."""
         log, config = self._core.log, self._core.config
         first, last = peer.next, log.last_index
         if (
@@ -259,7 +259,7 @@ class Replication:
         return trim_entries(entries, size_max, peer.id, core.id, is_witness=peer.is_witness)
 
     def _append_message(self, peer: Progress, entries: Entries = NO_ENTRIES) -> AppendEntries:
-        """Return a message with the entries after those that the follower has or was sent."""
+        """Return an `AppendEntries` with `entries`, which must begin at `peer.next`."""
         core = self._core
         prev, commit = peer.next - 1, core.commit
         prev_term = core.log.term_at(prev)
@@ -370,10 +370,10 @@ class Replication:
             self._caught_up(peer)
 
     def _leave_state(self, peer: Progress, index: int) -> None:
-        """Replicate to a follower that matched the probe, or needs no more of the snapshot.
+        """Enter REPLICATE if the follower matched the probe or needs no more snapshot chunks.
 
         The follower needs no more chunks if the leader's log has the entries after `peer.match`, or
-        if the follower has the whole snapshot. Entries or a newer snapshot follow.
+        if the follower has the whole snapshot. The leader then sends entries or a newer snapshot.
         """
         base = self._core.log.base_index
         if peer.state is PROBE:
@@ -397,7 +397,10 @@ class Replication:
         return peer
 
     def _say_goodbye(self, peer: Progress, match: int) -> None:
-        """Notify a removed member that has its removal entry, so that it does not campaign."""
+        """Send the commit index to a removed member once it has the entry that removes it.
+
+        The member then applies its removal and does not campaign.
+        """
         peer.match = max(peer.match, match)
         if peer.match >= self._core.configuration_index:
             self._departed.pop(peer.id, None)
@@ -418,13 +421,13 @@ class Replication:
             self.nudge(peer)
 
     def set_regressed(self, peer: Progress, *, is_regressed: bool) -> None:
-        """Record whether a follower has lost entries, and report the loss when it is new."""
+        """Set `peer.is_regressed`, and emit `FollowerRegressed` if the flag was false before."""
         if is_regressed and not peer.is_regressed:
             self._core.emit(FollowerRegressed(peer.id))
         peer.is_regressed = is_regressed
 
     def on_heartbeat_response(self, peer: Progress, round_heard: int) -> None:
-        """Record the round, and detect whether messages to the follower were lost."""
+        """Record the acknowledged heartbeat round, and probe for lost entries or chunks."""
         peer.round = max(peer.round, round_heard)
         if peer.state is SNAPSHOT:
             if peer.sending.retry(self._core.now):

@@ -61,7 +61,7 @@ def _committed_cluster_id(core: Core) -> str:
 
 
 def _check_hard_state(state: HardState) -> None:
-    """Reject a hard state that no server can have written."""
+    """Raise `StoredInvalid` for a negative term or commit index, or for a vote in term 0."""
     if min(state.term, state.commit) < 0:
         raise StoredInvalid(f"term {state.term} and commit index {state.commit} must be at least 0")
     if state.term == 0 and state.voted_for is not None:

@@ -49,8 +49,8 @@ class Rounds:
     def begin(self) -> int:
         """Queue a heartbeat for every follower; return the round number.
 
-        A round that has not been polled yet is reused, because its heartbeats are also sent after
-        this call.
+        If no heartbeat of the latest round has been polled yet, that round is reused, because all
+        of its heartbeats will be sent after this call.
         """
         if not self._is_open():
             self.latest += 1
@@ -87,8 +87,8 @@ class Rounds:
     def has_lease(self) -> bool:
         """Whether the lease is valid, so that no other leader can exist (dissertation 6.4.1).
 
-        A quorum received this leader's heartbeat after the lease began, and denies votes for an
-        election timeout after that.
+        A quorum of voters received this leader's heartbeat after the lease began. Each of those
+        voters denies votes for one election timeout after receiving the heartbeat.
         """
         core = self._core
         return not self._lease_void and (core.now < self._lease_begin + core.config.lease_duration)
@@ -101,8 +101,8 @@ class Rounds:
     def end_leases(self) -> None:
         """Disable leases for the rest of this term, because of a leadership transfer.
 
-        Voters grant a transferee's request despite the lease, and a delayed `TimeoutNow` can start
-        that election at any later time.
+        Voters grant a transferee's vote request despite the lease, and a delayed `TimeoutNow` can
+        start that election at any later time.
         """
         self._lease_void = True
 

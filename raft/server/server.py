@@ -74,8 +74,8 @@ class Server:
         leader: The leader state if this server is the leader, otherwise None.
         reads: The pending reads.
         forwarding: The pending forwarded proposals.
-        transfer: The transfer of leadership, if one was requested.
-        retention: The snapshot files.
+        transfer: Tracks a pending leadership transfer.
+        retention: Decides when snapshot files may be deleted.
     """
 
     def __init__(
@@ -208,8 +208,8 @@ class Server:
         """Return whether a message with a different cluster ID comes from another cluster.
 
         A message without an ID is accepted, because its sender may not know the ID yet, or may not
-        support IDs. A server with an empty log joins the cluster of the first leader that contacts
-        it.
+        support IDs. A server with an empty log and no cluster ID joins the cluster of the first
+        leader that contacts it.
         """
         core = self.core
         if core.cluster_id:
@@ -223,7 +223,10 @@ class Server:
         return server in self.core.configuration.removed and not self.core.config.reuse_ids
 
     def _turn_away(self, message: Message) -> None:
-        """Prevent a removed server from raising the term, and notify it if it is a candidate."""
+        """Reject a removed server's message, so that the message cannot raise the term.
+
+        A vote or pre-vote request is denied with `Refusal.NOT_A_MEMBER`.
+        """
         if isinstance(message, (RequestVote, RequestPreVote)):
             self.elections.answer(message, Refusal.NOT_A_MEMBER)
         else:
@@ -270,8 +273,8 @@ class Server:
     def _answer_from_the_past(self, message: Message) -> None:
         """Send the current term to a stale leader or candidate; ignore other stale messages.
 
-        Otherwise, a leader with an earlier term could never replicate to this server (etcd issue
-        8501).
+        Without this response, a leader with an earlier term could never replicate to this server
+        (etcd issue 8501).
         """
         core = self.core
         if isinstance(message, (RequestVote, RequestPreVote)):
@@ -284,7 +287,7 @@ class Server:
     # --- current-term messages ---------------------------------------------------------------
 
     def _from_leader(self, message: Message) -> bool:
-        """Return whether the sender can be this term's leader. A leader rejects the message."""
+        """Return whether to accept a leader's message; reject it if this server is the leader."""
         if self.leader is not None:
             self.core.reject(message, "another leader in our term")
             return False
@@ -298,7 +301,7 @@ class Server:
                 self._on_gap_filled()
 
     def _on_gap_filled(self) -> None:
-        """Handle the early messages that the log has caught up with."""
+        """Handle the buffered messages whose preceding entries are now in the log."""
         early = self._following.early
         while early.messages and (message := early.pop()) is not None:
             if isinstance(message, TimeoutNow):
@@ -422,7 +425,7 @@ class Server:
             self._receiving.on_applied()
 
     def unreachable(self, peer: str) -> None:
-        """Record that a member is down; wake if the leader or the quorum is lost."""
+        """Record that `peer` is down; leave quiescence if the leader or the quorum is lost."""
         core, leader = self.core, self.leader
         if peer != core.id and peer in core.configuration.members:
             core.down.add(peer)
@@ -434,7 +437,7 @@ class Server:
             self.wake()
 
     def reachable(self, peer: str) -> None:
-        """Record that a member is reachable; a quiescent leader wakes to update the member."""
+        """Record that a member is reachable; a quiescent leader wakes to replicate to it."""
         core = self.core
         if peer in core.down:
             core.down.remove(peer)

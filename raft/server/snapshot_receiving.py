@@ -175,7 +175,7 @@ class SnapshotReceiving:
         self._durability.acknowledge(message.source, message.index)
 
     def _restore(self, snapshot: Snapshot) -> None:
-        """Replace the log, which does not match the leader's where the snapshot ends."""
+        """Replace the whole log with `snapshot`, whose last entry the log does not contain."""
         core = self._core
         self._applying.detach_batches()
         self._proposals.replaced(snapshot.index, snapshot.term)

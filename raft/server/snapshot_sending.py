@@ -49,9 +49,9 @@ class SnapshotSending:
     def next_chunk(self, to: str, source: str, term: int) -> InstallSnapshot | None:
         """Return the next chunk, or None while the window is full.
 
-        The first chunk is sent alone, because the receiver may already have a prefix from this
-        leader or another one. For a snapshot in a file, the message is only a header: its chunk is
-        still to be read.
+        The first chunk is sent alone, because the receiver may already have a prefix of the
+        snapshot from this leader or an earlier leader. For a snapshot in a file, the message has an
+        empty `chunk`, and the driver must read the data.
         """
         config, snapshot = self._config, self._snapshot
         chunks = config.snapshot_chunks_max if self.acked else 1
@@ -83,8 +83,9 @@ class SnapshotSending:
         """Record the receiver's offset; return whether there may be something to send.
 
         A lower offset means that the receiver lost data in a crash, and a repeated offset means
-        that the next chunk was lost. Reordered responses look like either case, and every resent
-        chunk causes another response, so a chunk is resent at most once per heartbeat.
+        that the next chunk was lost. Reordered responses can resemble either case, and every resent
+        chunk causes another response. A chunk is therefore resent at most once per heartbeat
+        interval.
         """
         if not 0 <= offset <= self.size:
             return False
@@ -104,7 +105,8 @@ class SnapshotSending:
     def retry(self, now: float) -> bool:
         """Resend chunks that the receiver lacks, or has not acknowledged in an election timeout.
 
-        This is called for each heartbeat response.
+        The leader calls this method for each heartbeat response. The result is whether there may be
+        a chunk to send.
         """
         if self._stuck_at is not None:
             return self.acknowledged(self._stuck_at, now)

@@ -3,8 +3,8 @@
 This module decides when a file may be deleted.
 
 A file is needed while it is the current snapshot, while it is being sent to a follower, and while
-the application may be restoring it. The deletion is requested in the `Persist` with the next
-snapshot or in a later one, so the stored snapshot never refers to a deleted file.
+the application may be restoring it. The deletion is requested no earlier than the `Persist` that
+stores the next snapshot, so the stored snapshot never refers to a deleted file.
 """
 
 from __future__ import annotations

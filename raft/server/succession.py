@@ -1,6 +1,6 @@
 """When a leader steps down voluntarily: its disk stalls, or a follower has a higher priority.
 
-The leader updates both checks at every heartbeat.
+The leader checks both conditions at every heartbeat.
 
 Source: sofa-jraft and TiKV for transfers by priority.
 """
@@ -15,18 +15,19 @@ from raft.server.progress import Progress
 
 #: Number of election timeouts for which a follower must keep up before it is made the leader.
 STABLE_TIMEOUTS = 3
-#: The wait doubles after each attempt, up to this many election timeouts.
+#: The time for which a follower must keep up doubles after each transfer attempt, up to this many
+#: election timeouts.
 _WAIT_TIMEOUTS_MAX = 96
 #: Minimum speed at which a working disk writes a snapshot, in bytes per second.
 SNAPSHOT_RATE_MIN = 10_000_000
 
 
 class DiskWatch:
-    """Detects that the leader's disk has stopped while the followers' disks continue.
+    """Detects that the leader's disk has stalled while the followers' disks still make progress.
 
-    The disk is considered stalled only while the followers have committed entries that the disk
-    lacks. The followers can then elect a leader without this server. A cluster whose disks are all
-    slow keeps its leader.
+    The disk is considered stalled only while there are committed entries that are not yet durable
+    on the leader. The followers can then elect a leader without this server. A cluster whose disks
+    are all slow keeps its leader.
     """
 
     def __init__(self, core: Core, durability: Durability) -> None:

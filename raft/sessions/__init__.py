@@ -6,15 +6,15 @@ response is stored until the client acknowledges the response, and a duplicate g
 without being executed. The session table is replicated state: only log entries change it, and
 snapshots include it.
 
-`Session` is the client side, and `Sessions` is a replica's table. Both are independent of
-consensus: requests are entry payloads.
+`Session` is the client side, and `Sessions` is a replica's table. Neither class depends on `Raft`:
+a session request is an ordinary payload of a log entry.
 
 The table's size is bounded. When a limit is reached, the least recently used session (in log order)
 expires. All replicas must have the same limits.
 
 Source: Raft dissertation 6.3, including least-recently-used expiry and the error for expired
-sessions; dragonboat's client sessions. Deviation from both: several commands of one session may be
-in flight, and may be committed in any order.
+sessions; dragonboat's client sessions. Deviation from both sources: several commands of one session
+may be in flight, and may be committed in any order.
 
 >>> from raft.sessions import Sessions
 >>> sessions = Sessions()

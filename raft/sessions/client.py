@@ -12,7 +12,7 @@ from raft.sessions.requests import OUTSTANDING_MAX, Command, encode_request
 
 
 class SessionFull(RaftError):
-    """The session has the maximum number of commands in flight; wait for the oldest.
+    """The session's window of serials is full; wait for the oldest command's response.
 
     Attributes:
         oldest: Serial of the oldest command in flight.
@@ -68,7 +68,8 @@ class Session:
         """Return the serial of a new command, and the payload to propose for it.
 
         Raises:
-            SessionFull: Too many commands are in flight.
+            SessionFull: The new serial would be `outstanding_max` or more above the oldest serial
+                in flight.
         """
         if not isinstance(payload, bytes):
             raise TypeError(f"payload must be bytes, not {type(payload).__name__}")
@@ -91,7 +92,7 @@ class Session:
         return encode_request(Command(self.id, serial, self._acknowledged, payload))
 
     def answered(self, serial: int) -> None:
-        """Record that a command has a response; a second response changes nothing.
+        """Record that the command `serial` received its response. A repeated call has no effect.
 
         Raises:
             ValueError: This session has not issued the serial.

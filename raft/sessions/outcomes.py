@@ -29,7 +29,7 @@ class SessionRegistered:
 
     Attributes:
         session: The session's ID.
-        expired: Sessions that expired to make room.
+        expired: The IDs of the sessions that expired to make room for the new session.
     """
 
     session: int
@@ -74,7 +74,7 @@ class SessionExpired(_OfCommand):
     """The session has expired or never existed, so the command is not executed.
 
     An earlier copy of the command may have been executed. The client must determine the outcome
-    itself and register a new session. The serial is 0 for `Close`.
+    itself and register a new session. If the request was a `Close`, `serial` is 0.
     """
 
 
@@ -85,7 +85,11 @@ class SerialStale(_OfCommand):
 
 @attrs.frozen
 class SerialAhead(_OfCommand):
-    """The serial is too far ahead of the oldest pending one; the command may be retried later."""
+    """The command was not executed, because its serial is outside the session's window.
+
+    The serial is at least `outstanding_max` above the lowest unacknowledged serial. The client may
+    retry the command later.
+    """
 
 
 @attrs.frozen

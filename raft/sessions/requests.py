@@ -70,7 +70,7 @@ class Register(_Request):
 
 
 class Close(_Request):
-    """Close a session. This is optional, because unused sessions eventually expire.
+    """Close a session. Closing is optional, because unused sessions eventually expire.
 
     Attributes:
         session: The id of the session.
@@ -90,7 +90,7 @@ class Command(_Request):
     Attributes:
         session: The id of the session.
         serial: Number of the command within the session, from 1.
-        acknowledged: The client has received the responses of all serials below this number, which
+        acknowledged: The lowest serial for which the client has not received a response. The value
             is between 1 and `serial`.
         payload: The command for the application.
     """
@@ -137,8 +137,8 @@ def decode_request(data: bytes) -> Request:
 
     Raises:
         ValueError: `data` is not a request of this version, or has extra elements (a request must
-            mean the same to every replica). The message is constant because it becomes the entry's
-            result, which must not depend on the replica's Python or msgpack version.
+            mean the same to every replica). The error message is constant because it becomes the
+            entry's result, which must not depend on the replica's Python or msgpack version.
     """
     try:
         elements = msgpack.unpackb(data, use_list=False, max_array_len=6, max_map_len=0)

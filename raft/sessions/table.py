@@ -40,7 +40,7 @@ _COLUMNS = 6
 
 
 class _Record:
-    """One session: the responses that its client may still request."""
+    """The state of one session, with the responses that its client has not acknowledged."""
 
     __slots__ = ("acknowledged", "responses")
 
@@ -58,11 +58,12 @@ class Sessions:
     `apply` returns.
 
     Args:
-        sessions_max: Maximum number of sessions; beyond it, the least recently used session
-            expires.
-        outstanding_max: How far a serial may be ahead of the lowest unacknowledged serial.
-        retained_bytes_max: Maximum total size of the retained responses; beyond it, sessions
-            expire.
+        sessions_max: Maximum number of sessions. When this limit is exceeded, the least recently
+            used session expires.
+        outstanding_max: Size of each session's window of accepted serials, which begins at the
+            lowest unacknowledged serial.
+        retained_bytes_max: Maximum total size of the retained responses. When this limit is
+            exceeded, the least recently used sessions expire.
 
     >>> from raft.sessions.requests import encode_request
     >>> sessions = Sessions()
@@ -130,7 +131,8 @@ class Sessions:
 
         Args:
             index: The entry's index.
-            data: The entry's payload. It comes from a client, so any bytes yield an outcome.
+            data: The entry's payload. Invalid bytes produce `RequestMalformed` instead of an
+                exception, because the payload comes from a client.
 
         Raises:
             ValueError: `executed` was not called for the last command, or `index` is already a
@@ -165,11 +167,11 @@ class Sessions:
                 every replica.
 
         Returns:
-            The sessions that expired to make room for the response. They may include the command's
-            own session.
+            The sessions that expired to make room for the response. The command's own session may
+            be among them.
 
         Raises:
-            ValueError: There is no command to execute, or the response is larger than
+            ValueError: No `Execute` is waiting for its response, or the response is larger than
                 `retained_bytes_max`.
         """
         execute = self._executing
@@ -247,7 +249,7 @@ class Sessions:
         return table
 
     def _fill(self, ids: bytes, bounds: bytes, counts: bytes, serials: bytes, *blob: Any) -> None:
-        """Add the records of a snapshot."""
+        """Add the session records that are encoded in the columns of an exported table."""
         remaining = iter(zip(unpack_numbers(serials), unpack_strings(*blob), strict=True))
         for session, acknowledged, count in zip(
             unpack_numbers(ids), unpack_numbers(bounds), unpack_numbers(counts), strict=True
@@ -302,7 +304,7 @@ class Sessions:
         record.acknowledged = acknowledged
 
     def _expire(self) -> tuple[int, ...]:
-        """Drop the least recently used sessions until the others fit, and return their ids."""
+        """Drop least recently used sessions until the limits are met; return the dropped IDs."""
         expired = []
         while (
             len(self._records) > self._sessions_max

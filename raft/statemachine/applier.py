@@ -15,15 +15,17 @@ from raft.wal.streaming import SnapshotFiles
 
 
 class Application(Protocol):
-    """The user's state. The same commands must produce the same state and results on every server.
+    """The user's application, which holds the replicated state.
+
+    The same commands must produce the same state and the same results on every server.
 
     Optional methods:
 
     - `query(query: bytes) -> Any` evaluates a query and must not change the state.
     - `save_checkpoint(checkpoint: bytes) -> None` and `load_checkpoint() -> bytes | None` are
-      required if the state survives a restart. `save_checkpoint` commits the checkpoint in one
-      transaction with all changes since the previous checkpoint. `load_checkpoint` returns the last
-      committed checkpoint, or None.
+      required if the application stores its own state durably. `save_checkpoint` commits the
+      checkpoint in one transaction with all changes since the previous checkpoint.
+      `load_checkpoint` returns the last committed checkpoint, or None.
     - `snapshot_chunks() -> Iterable[bytes]` and `restore_chunks(chunks: Iterator[bytes]) -> None`
       replace `snapshot` and `restore` for a state that is larger than memory. Chunk boundaries are
       not preserved. The iterator raises before its last chunk if the snapshot is damaged.
@@ -33,7 +35,7 @@ class Application(Protocol):
         """Execute a command and return its result. None is equivalent to `b""`."""
 
     def snapshot(self) -> bytes:
-        """Return the whole state."""
+        """Return the application's whole state, serialized as bytes."""
 
     def restore(self, data: bytes, /) -> None:
         """Replace the whole state with a snapshot that `snapshot` returned."""
@@ -46,7 +48,7 @@ class ChunkedApplication(Protocol):
         """Execute a command and return its result. None is equivalent to `b""`."""
 
     def snapshot_chunks(self) -> Iterable[bytes]:
-        """Yield the whole state."""
+        """Yield the application's whole state, serialized as chunks of bytes."""
 
     def restore_chunks(self, chunks: Iterator[bytes], /) -> None:
         """Replace the whole state with a snapshot that `snapshot_chunks` yielded."""
@@ -56,11 +58,12 @@ class Applier(SessionState):
     """Calls an application for each task, and executes a retried command only once.
 
     An applier shares no state with its `ReplicatedStateMachine`, so it may run on another thread.
-    It also satisfies `raft.testing.Application`.
+    An applier also implements the protocol `raft.testing.Application`.
 
     Args:
         application: The application. Its state must be empty, unless it has `load_checkpoint`.
-        snapshots: The files of a `raft.wal.StreamingStorage`, if the server uses one.
+        snapshots: The `snapshots` attribute of a `raft.wal.StreamingStorage`, if the server uses
+            such a storage.
 
     Raises:
         TypeError: The application lacks a required method.
@@ -89,7 +92,7 @@ class Applier(SessionState):
 
     @property
     def digest(self) -> object:
-        """The application's `digest` attribute, which `raft.testing` compares; or None."""
+        """The application's `digest` attribute, or None. `raft.testing` compares replicas by it."""
         return getattr(self.application, "digest", None)
 
     def run(self, task: Task) -> Any:
@@ -120,11 +123,11 @@ class Applier(SessionState):
                 raise TypeError(f"task must be a Task, not {type(task).__name__}")
 
     def apply(self, index: int, entry: bytes) -> bytes | Outcome | None:
-        """Apply one entry.
+        """Apply the log entry at `index`, whose payload is `entry`.
 
         Returns:
-            For a command, its result, whether it was executed now or earlier. For any other request
-            of `raft.sessions`, the outcome. For an internal entry, None.
+            The command's result, if the entry is a command that was executed now or earlier. None,
+            if the entry comes from `propose_internal`. Otherwise, the `raft.sessions` outcome.
         """
         outcome = self.begin(index, entry)
         if type(outcome) is Execute:
@@ -153,7 +156,7 @@ class Applier(SessionState):
         return self.snapshot() if self._snapshots is None else self._snapshots.write(self._chunks())
 
     def restore(self, data: SnapshotData) -> None:
-        """Replace the session table and the application's state with a `snapshot`."""
+        """Replace the session table and the application's state with a result of `snapshot`."""
         index, sessions, offset = read_header(data)
         self._restore_application(iter([bytes(data[offset:])]))
         self.index, self.sessions = index, sessions

@@ -1,8 +1,9 @@
 """The commands submitted at one server, from submission to result.
 
 The server is a client of `raft.sessions`: it registers one session and sends every command in that
-session, so a retried command is executed once. The server obtains each result from its own replica,
-where it recognizes the entry by its bytes. The leader therefore sends no responses.
+session, so a retried command is executed once. The server obtains each result when it applies the
+entry locally, and recognizes its own entries by their bytes. The leader therefore does not send
+results.
 
 Source: Raft dissertation 6.2 (routing requests to the leader) and 6.3 (sessions).
 """
@@ -31,8 +32,8 @@ class _Command:
 
     Attributes:
         session: The session in which the command was sent; None while the command is queued.
-        maybe_skipped: Whether a snapshot replaced entries since the command was sent. Otherwise
-            this server has seen every committed copy of the entry.
+        maybe_skipped: Whether a snapshot replaced entries since the command was sent. If false,
+            this server has applied every copy of the command's entry up to its applied index.
     """
 
     number: int
@@ -49,7 +50,7 @@ class Commands:
     """The pending commands of one server.
 
     Args:
-        outbox: Delivers the entries.
+        outbox: Delivers the commands' entries to the leader.
         rng: Generates nonces that no other server and no earlier process of this server uses.
         emit: Queues an output.
 
@@ -111,7 +112,7 @@ class Commands:
             self._on_session_expired(command)
 
     def on_restored(self) -> None:
-        """Record that a snapshot may have hidden the execution of the commands in flight."""
+        """Record that the commands in flight may have been executed within a restored snapshot."""
         for command in self._sent.values():
             command.maybe_skipped = True
 
@@ -123,7 +124,7 @@ class Commands:
             self._end_registration()
 
     def _on_session_expired(self, command: _Command) -> None:
-        """Repeat a command in a new session, if it has certainly not been executed."""
+        """Retry a command in a new session, or fail the command if it may have been executed."""
         if command.session is self._session:
             self._session = None
         if command.maybe_skipped:

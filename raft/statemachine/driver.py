@@ -39,8 +39,9 @@ def pump(
             unreliable.
         storage: The log. If None, nothing is stored, so the server must never restart under the
             same id.
-        handle: Called with every other output: the events of Raft and, unless `server` is an
-            `InlineStateMachine`, the tasks.
+        handle: Called with each output that is not a message, a `Persist` or a request outcome.
+            These outputs are the events of `Raft` and, unless `server` is an `InlineStateMachine`,
+            the tasks.
 
     Returns:
         The outcomes of requests, in order.

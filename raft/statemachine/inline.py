@@ -14,7 +14,7 @@ _TASKS = frozenset({Apply, Query, TakeSnapshot, Restore})
 
 
 class InlineStateMachine(ReplicatedStateMachine):
-    """A `ReplicatedStateMachine` whose `poll` runs every task, so the driver never sees one.
+    """A `ReplicatedStateMachine` whose `poll` runs every task, instead of returning the task.
 
     Use this class if commands and snapshots take much less time than an election timeout. `poll`
     calls the application, so `poll` propagates the application's exceptions and can change
@@ -23,8 +23,8 @@ class InlineStateMachine(ReplicatedStateMachine):
     Args:
         application: The application; see `Application`.
         arguments: The positional arguments of `ReplicatedStateMachine`.
-        snapshots: The files of a `raft.wal.StreamingStorage`, if `stored` comes from such a
-            storage. `poll` then also reads the chunks that followers need.
+        snapshots: The `snapshots` attribute of a `raft.wal.StreamingStorage`, if `stored` comes
+            from such a storage. `poll` then also reads the snapshot chunks that followers need.
         options: The keyword arguments of `ReplicatedStateMachine`.
 
     Attributes:

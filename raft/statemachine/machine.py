@@ -74,9 +74,10 @@ _WITNESS: Final = "a witness has no application state: send the request to anoth
 class ReplicatedStateMachine:
     """One server of a replicated service, with the same sans-I/O interface as `Raft`.
 
-    The driver sends each `SendMessage`. It writes each `Persist` and then calls `persisted`. It
-    runs each `Task` in order and then calls `finished`. Every accepted request ends with one
-    `RequestCompleted` or `RequestFailed`. The events of `Raft` are passed on for information.
+    The driver sends each `SendMessage`. The driver writes each `Persist` and then calls
+    `persisted`, and it runs each `Task` in order and then calls `finished`. Every accepted request
+    ends with one `RequestCompleted` or `RequestFailed`. The events of `Raft` are also returned by
+    `poll`, for information only.
 
     Args:
         id: The server's id. A server that lost its disk must use a new id.
@@ -85,15 +86,16 @@ class ReplicatedStateMachine:
         now: The current time, in seconds on a monotonic clock.
         stored: The log and the snapshot, as the storage loaded them.
         settings: The snapshot policy, timeouts and limits.
-        initial: The voters of a new cluster, a mapping from their ids to their addresses, or the
-            whole configuration. The argument is ignored unless `stored` is empty, so an initial
-            server can pass it at every start. Leave it empty for a server that joins later.
+        initial: The members of a new cluster, given as a list of voter IDs, as a mapping from voter
+            IDs to addresses, or as a `Configuration`. The argument is ignored unless `stored` is
+            empty, so an initial server can pass it at every start. Leave it empty for a server that
+            joins later.
         snapshot_due: A pure predicate that replaces `Settings.is_snapshot_due`.
 
     Attributes:
         raft: The server's `Raft`, for queries such as `leader` and `status()`. Never call its
             `poll`, `propose`, `forward`, `read` or `compact`.
-        settings: The settings.
+        settings: The snapshot policy, timeouts and limits.
         now: The latest `now` argument of any input.
     """
 
@@ -159,7 +161,7 @@ class ReplicatedStateMachine:
     # --- outputs and time
 
     def poll(self) -> Output | None:
-        """Return the oldest output not yet fetched, or None."""
+        """Remove and return the oldest queued output; return None if the queue is empty."""
         if self._outputs:
             return self._outputs.popleft()
         # Raft is polled only now, so that its messages and writes are as large as possible.
@@ -172,7 +174,7 @@ class ReplicatedStateMachine:
         return output
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` is due, or None."""
+        """Return the time at which `handle_timeout` is due, or None if no timer is running."""
         due = self.raft.next_timeout()
         if not self._commands.pending and self._membership.due == inf:
             return due
@@ -192,7 +194,7 @@ class ReplicatedStateMachine:
     # --- inputs from the driver
 
     def receive(self, message: Message | bytes, now: float) -> None:
-        """Handle a peer's message, or its encoding by `raft.codec`.
+        """Handle a peer's message, given as an object or as bytes from `raft.codec.encode`.
 
         Bytes that are not a message are dropped and reported by `MessageRejected`.
         """
@@ -243,7 +245,7 @@ class ReplicatedStateMachine:
             now: The current time.
 
         Raises:
-            ValueError: The task was already reported, or an earlier task was not.
+            ValueError: The task was already reported, or an earlier task has not been reported yet.
             TypeError: `task` or `result` has the wrong type.
         """
         now = self._clock(now)
@@ -269,10 +271,11 @@ class ReplicatedStateMachine:
     # --- requests
 
     def submit(self, command: bytes, now: float, *, context: Any = None) -> int:
-        """Execute a command exactly once on every server. Any server accepts commands.
+        """Submit a command, which every server executes exactly once if it is committed.
 
-        The server forwards the command to the leader and retries until `Settings.request_timeout`.
-        Commands that are pending at the same time may be executed in any order.
+        Any server accepts commands, unless `Settings.forwarding` is false. The server forwards the
+        command to the leader and retries until `Settings.request_timeout` expires. Commands that
+        are pending at the same time may be executed in any order.
 
         Args:
             command: The argument of the application's `apply`.
@@ -298,7 +301,9 @@ class ReplicatedStateMachine:
         return number
 
     def query(self, query: bytes, now: float, *, context: Any = None, lease: bool = False) -> int:
-        """Evaluate a query on this server, on a state that includes every completed command.
+        """Evaluate a linearizable query on this server.
+
+        The query sees the effect of every command that completed before this call.
 
         The request fails if no leader confirms the read within `Config.read_timeout`.
 
@@ -323,10 +328,10 @@ class ReplicatedStateMachine:
         return number
 
     def execute(self, request: bytes, now: float, *, context: Any = None) -> int:
-        """Propose, at the leader, a request from a client with its own `raft.sessions.Session`.
+        """Propose a request from a client that has its own `raft.sessions.Session`.
 
-        The server neither forwards nor retries the request. The client may resend the request at
-        any later leader, and the command is still executed once.
+        Only the leader accepts this call, and the request is neither forwarded nor retried. The
+        client may resend the request at any later leader, and the command is still executed once.
 
         Args:
             request: The request, as `raft.sessions` encodes it.
@@ -370,10 +375,11 @@ class ReplicatedStateMachine:
     ) -> int:
         """Add a server as a learner, and promote it to a voter once it has caught up.
 
-        Any server accepts the request, which completes when `server` is a voter.
+        Any server accepts the request, unless `Settings.forwarding` is false. The request completes
+        when `server` is a voter.
 
         Args:
-            server: The id of the new server, or of a member whose details are to change.
+            server: The id of the new server, or of a member whose address or metadata is to change.
             now: The current time.
             address: Stored in `Configuration.addresses`; None keeps the current address.
             metadata: Stored in `Configuration.metadata`; None keeps the current metadata.

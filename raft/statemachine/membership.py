@@ -1,4 +1,4 @@
-"""Adds and removes servers on request, at any server and across leader changes.
+"""Requests to add or remove a server, which any server accepts and which survive leader changes.
 
 A request is sent to the leader as a log entry. The leader of that entry's term then makes the
 configuration changes: it adds a new server as a learner, and promotes the learner once it has
@@ -87,7 +87,7 @@ class _Request:
     """A membership request that was submitted at this server.
 
     Attributes:
-        is_committed: Whether the request's entry was applied here. Until then the local
+        is_committed: Whether the request's entry was applied on this server. Until then the local
             configuration may be older than the request.
     """
 
@@ -100,7 +100,7 @@ class _Request:
 
 @define
 class _Assignment:
-    """A goal that this server works towards as the leader of `term`."""
+    """A membership `Goal` for which this server proposes changes as the leader of `term`."""
 
     goal: Goal
     term: int
@@ -113,13 +113,13 @@ class Membership:
 
     Args:
         raft: The server's Raft.
-        outbox: Delivers the entries.
+        outbox: Delivers the requests' entries to the leader.
         rng: Generates nonces.
         emit: Queues an output.
-        timeout: How long a request may take.
+        timeout: The timeout of each request, in seconds.
 
     Attributes:
-        pending: This server's requests, by their entries.
+        pending: The requests submitted at this server, keyed by the payloads of their log entries.
         due: When `handle_timeout` must be called next; infinite if there is nothing to do.
     """
 
@@ -141,14 +141,14 @@ class Membership:
         self.due = inf
 
     def request(self, number: int, goal: Goal, context: Any, now: float) -> None:
-        """Begin a request."""
+        """Send a membership request for `goal` to the leader, and start its timeout."""
         entry = goal.encode(self._rng.randbytes(_NONCE_BYTES))
         self.pending[entry] = _Request(number, goal, context, now + self._timeout)
         self._outbox.add(entry, now)
         self.due = min(self.due, now + self._raft.config.heartbeat_interval)
 
     def on_applied(self, entry: bytes, term: int, now: float) -> None:
-        """Handle a membership entry of any server."""
+        """Handle an applied membership request, which any server may have submitted."""
         raft = self._raft
         if (request := self.pending.get(entry)) is not None:
             request.is_committed = True

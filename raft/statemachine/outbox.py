@@ -9,7 +9,7 @@ from raft.raft import Raft
 
 
 class Outbox:
-    """The entries that this server proposes or forwards, and retries until they are discarded.
+    """The entries that this server proposes or forwards, and retries until `discard` is called.
 
     Attributes:
         due: When `handle_timeout` must be called next; infinite if no retry is scheduled.
@@ -23,7 +23,7 @@ class Outbox:
         self.due = inf
 
     def add(self, entry: bytes, now: float) -> None:
-        """Send an entry now if a leader is known, and retry until it is discarded."""
+        """Send an entry now if a leader is known, and retry until `discard` is called."""
         self.follow_leader(now)
         self._send(entry, now)
 

@@ -18,7 +18,7 @@ from raft.stored import Snapshot
 
 @define
 class Apply:
-    """Apply committed entries. The task's result has one element per `entries.commands()`.
+    """Apply committed entries. The task's result has one element per command in `entries`.
 
     Attributes:
         entries: The entries that directly follow the previous `Apply` or `Restore`.
@@ -48,8 +48,8 @@ class Query:
 class TakeSnapshot:
     """Serialize the state. The task's result is the data, or None to skip this snapshot.
 
-    The state must be captured before the next task runs. Unlike other tasks, this one may be
-    reported out of order, so serialization may continue in the background.
+    The state must be captured before the next task runs. Unlike `Apply` and `Restore`, this task
+    may be reported to `finished` out of order, so serialization may continue in the background.
 
     Attributes:
         index: The last index that the earlier tasks have applied.
@@ -74,7 +74,7 @@ class RequestCompleted:
     """A request succeeded.
 
     Attributes:
-        request: The number that the input returned.
+        request: The request number that `submit`, `query` or another request method returned.
         result: The application's result for a command or a query; None for a membership change.
         context: The `context` of the request.
     """
@@ -89,7 +89,7 @@ class RequestFailed:
     """A request ended without a result.
 
     Attributes:
-        request: The number that the input returned.
+        request: The request number that `submit`, `query` or another request method returned.
         reason: A description of the failure.
         indeterminate: Whether the request may have taken effect, or may still take effect. If
             false, the request has no effect and can safely be repeated.

@@ -6,7 +6,8 @@ from typing import Any
 
 from attrs import Attribute, field, frozen
 
-#: The entry count triggers a snapshot only if the new entries have 1/4 of the last one's size.
+#: `Settings.snapshot_entries` triggers a snapshot only if the size of the new entries is at least
+#: the last snapshot's size divided by this number.
 _GROWTH_DIVISOR = 4
 
 
@@ -36,7 +37,7 @@ class Settings:
             at least a quarter of the last snapshot's size. The second condition keeps the cost of
             snapshots proportional to the cost of the writes.
         snapshot_bytes: Take a snapshot after this many bytes of entries, regardless of their
-            number. This bounds the log in memory.
+            number. This limit bounds the size of the log in memory.
         request_timeout: How long `submit` retries a command before the request fails.
         membership_timeout: How long `add_server` and `remove_server` may take, including the time
             that a new server needs to catch up.
@@ -44,8 +45,9 @@ class Settings:
             membership changes.
         unapplied_max: Maximum number of committed entries that may wait for a slow application.
             Above this limit, the server accepts no new entries until the application has caught up.
-        forwarding: Whether followers forward requests to the leader. If true, this overrides
-            `Config.forwarding`. If false, only the leader accepts commands and membership changes.
+        forwarding: Whether followers forward requests to the leader. If true, `Config.forwarding`
+            is turned on automatically. If false, only the leader accepts commands and membership
+            changes.
     """
 
     snapshot_entries: int = field(default=10_000, validator=_positive)

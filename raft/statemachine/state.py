@@ -31,7 +31,7 @@ _TIME_MAX: Final = (1 << 63) - 1
 
 
 def milliseconds(now: float) -> int:
-    """Return a driver's time in the unit and range of the log."""
+    """Convert seconds to milliseconds, clamped to the range that an entry's time field allows."""
     return min(max(0, int(now * 1000)), _TIME_MAX)
 
 
@@ -62,7 +62,7 @@ def read_header(data: SnapshotData) -> tuple[int, Sessions, int]:
 
 
 def split_header(chunks: Iterator[bytes]) -> tuple[bytes, bytes]:
-    """Read a snapshot's header from its chunks; return it and the rest of the last chunk read."""
+    """Read a snapshot's header from `chunks`; return the header and any bytes read after it."""
     data, size = bytearray(), 2 * _WORD
     for chunk in chunks:
         data += chunk
@@ -90,9 +90,10 @@ class SessionState:
         """Begin to apply an entry. Even a malformed entry has the same outcome on every server.
 
         Returns:
-            For a new command, `Execute`: the caller must execute its payload and pass the result to
-            `sessions.executed`. For an internal entry, the command itself, which has no result. Any
-            other outcome needs no execution.
+            `Execute` if the entry is a new command. The caller must then execute the payload and
+            pass the result to `sessions.executed`. For an `INTERNAL` entry, the return value is the
+            command as bytes, which the caller must execute without recording a result. Any other
+            outcome needs no execution.
         """
         self.index = index
         kind = entry[:1]

@@ -15,12 +15,12 @@ seed reproduces the same run. The cluster can run any state machine with the san
     machine(name) / application(name) / leader / committed(log_id) / agreed() / trace / digest()
 
 `Chaos(seed).play()` injects random faults, then heals the cluster and checks that it recovers.
-`make=`, `application=` and `use=` supply your own state machine, application and client calls. With
-`raft.testing.strategies`, Hypothesis chooses the steps and shrinks a failure.
+`make=`, `application=` and `use=` supply a custom state machine, application and client operation.
+With `raft.testing.strategies`, Hypothesis chooses the steps and shrinks a failure.
 `raft.testing.tracing` records a run.
 
 To test a custom storage, use `STORAGE_CHECKS`, and `check_crashes` with `SimulatedDisk`.
-`raft.wal.WalStorage` (also exported here as `WalDriver`) passes both.
+`raft.wal.WalStorage` (also exported here as `WalDriver`) passes both kinds of check.
 
 >>> cluster = Cluster(seed=1)
 >>> names = cluster.start(3)

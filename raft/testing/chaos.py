@@ -41,9 +41,9 @@ from raft.testing.mixes import Mix, draw_config
 from raft.testing.progress import check_agreement, check_rest, standing
 from raft.testing.wal_disk import WalDisk
 
-#: A function that runs client operations at a server. Its result is recorded.
+#: A function that runs client operations at a server. Its result is recorded in `Chaos.told`.
 Use: TypeAlias = Callable[[Cluster, str, Random], object]
-#: Options that may change while a server runs.
+#: The `Config` fields that a chaos run changes when it reloads a running server.
 RELOADED = (
     "heartbeat_interval",
     "append_size_max",
@@ -61,13 +61,13 @@ TOLD = 60
 
 
 class Chaos:
-    """One random run.
+    """One simulation run with random faults and client requests.
 
     Attributes:
         seed: The seed that determines the whole run.
         mix: The parameters generated from the seed.
         cluster: The cluster under test.
-        told: The last steps and their results. Events are included if `tell` is true.
+        told: The last steps and their results. The servers' outputs are included if `tell` is true.
     """
 
     def __init__(
@@ -89,15 +89,15 @@ class Chaos:
             seed: The seed that determines the whole run.
             steps: Number of state machine inputs after which fault injection stops.
             theme: A theme of `raft.testing.mixes.THEMES`; a random theme if None.
-            make: Creates one server's state machine. Inputs of `Raft` that the state machine lacks
-                are not called.
+            make: Creates one server's state machine. If the state machine lacks an optional input
+                method of `Raft`, the run skips the steps that would call that method.
             view: Returns the `Raft` inside a custom state machine.
             application: Creates the application of each server.
             use: A client operation to run instead of random proposals. It is called with the
                 cluster, the name of a running server, and a `Random`. A `RaftError` that it raises
                 is recorded as its result.
             on_output: Called with the server's name and each output, as in `Cluster`.
-            tell: Whether to record events in `told`.
+            tell: Whether to record the servers' outputs in `told`.
         """
         self.seed = seed
         self._use = use
@@ -138,7 +138,8 @@ class Chaos:
         """Run the simulation.
 
         Raises:
-            InvariantBroken: An invariant is broken, or the healed cluster is stuck.
+            InvariantBroken: An invariant is broken, or the cluster makes no progress after all
+                faults are healed.
         """
         self._start()
         cluster, rng, pace = self.cluster, self._rng, 1 / self.mix.pace
@@ -334,7 +335,7 @@ class Chaos:
         return name
 
     def _load(self, name: str, config: Config) -> None:
-        """Reload a server with the limits of a configuration."""
+        """Reload the server `name` with the `RELOADED` fields of `config`."""
         limits = {field: getattr(config, field) for field in RELOADED}
         self.cluster.call(name, "reload", evolve(self.cluster.machine(name).config, **limits))
 
@@ -449,8 +450,8 @@ class Chaos:
     def _removed(self) -> list[str]:
         """Return the servers to be shut down because the cluster has removed them.
 
-        A removed server that is unaware of its removal campaigns forever, which disrupts the others
-        unless they use check-quorum (dissertation 4.2.3).
+        A removed server that is unaware of its removal campaigns forever, which disrupts the
+        remaining servers unless they use check-quorum (dissertation 4.2.3).
         """
         if self.mix.config.check_quorum:
             return []
@@ -519,7 +520,7 @@ class Chaos:
         )
 
     def _without_outcome(self) -> list[str]:
-        """Return the reads and forwarded proposals of running processes that never finish."""
+        """Return the running servers' reads and forwarded proposals that have no outcome yet."""
         cluster = self.cluster
         assert cluster.invariants is not None
         lives = {(name, host.life) for name, host in cluster.machines.items()}

@@ -55,9 +55,10 @@ class Cluster(Network):
     Attributes:
         config: The default settings of the servers.
         disks: Each server's disk, which survives crashes.
-        trace: Each event as (time, name, output), if `trace` is on.
+        trace: Each event as (time, server name, event). The list stays empty if the constructor's
+            `trace` is false.
         steps: Number of inputs that the state machines have handled.
-        messages: The number of messages that were sent, lost ones included.
+        messages: The number of messages that were sent, including lost messages.
         invariants: The invariant checker, or None if `check` is false.
     """
 
@@ -92,11 +93,12 @@ class Cluster(Network):
             config: The default settings of the servers.
             latency: Minimum and maximum message latency, in seconds.
             sync: Minimum and maximum duration of a disk sync, in seconds.
-            poll_delay: Maximum delay before outputs are polled, in seconds; simulates a busy
-                process.
+            poll_delay: Maximum delay before outputs are polled, in seconds. The delay simulates a
+                busy process.
             fifo: Whether messages between two servers never overtake each other, as over TCP.
-            buffer: Maximum number of inputs that are queued for a paused server; the rest are lost.
-            wire: Whether messages pass through the codec.
+            buffer: Maximum number of inputs that are queued for a paused server. Further inputs are
+                lost.
+            wire: Whether each message is encoded and decoded with `raft.codec` before delivery.
             trace: Whether to record events in `trace`.
             check: Whether to check invariants after every step.
             check_every: Number of a server's steps between expensive checks; 0 disables them.
@@ -141,7 +143,7 @@ class Cluster(Network):
 
     @property
     def names(self) -> list[str]:
-        """All servers that were ever added, running or not."""
+        """The names of all servers that were ever added, whether or not they are running."""
         return list(self.disks)
 
     def machine(self, name: str) -> Any:
@@ -175,10 +177,10 @@ class Cluster(Network):
         return max(leading)[1] if leading else None
 
     def leads(self, name: str) -> bool:
-        """Return whether a server is an established leader, which has committed in its term.
+        """Return whether `name` is a leader that has committed an entry in its current term.
 
-        Every member must recognize the server as the leader, except members that are down, paused
-        or partitioned from the server.
+        In addition, every member must recognize the server as the leader, except members that are
+        down, paused or partitioned from the server.
         """
         host = self.machines.get(name)
         if host is None:
@@ -196,14 +198,17 @@ class Cluster(Network):
         )
 
     def committed(self, log_id: LogId) -> bool:
-        """Return whether any server has committed an entry. Requires `check=True`."""
+        """Return whether any server has committed the entry `log_id`. Requires `check=True`."""
         assert self.invariants is not None
         if not isinstance(log_id, LogId):
             raise TypeError(f"log_id must be one of those that `propose` returned, not {log_id!r}")
         return self.invariants.committed.get(log_id.index) == log_id.term
 
     def agreed(self, among: Iterable[str] | None = None) -> bool:
-        """Return whether there is a leader, and all running members have applied its whole log."""
+        """Return whether there is a leader, and all running members have applied its whole log.
+
+        If `among` is given, only the logs of the members that it names are compared.
+        """
         leader = self.leader
         if leader is None or not self.leads(leader):
             return False
@@ -216,7 +221,7 @@ class Cluster(Network):
         )
 
     def events(self, kind: type, *, at: str | None = None) -> list[Any]:
-        """Return the events of one kind in the trace, of one server or of all."""
+        """Return the traced events of class `kind`, from the server `at` or from all servers."""
         check_kind(kind)
         self.expect(*() if at is None else (at,))
         return [
@@ -224,7 +229,7 @@ class Cluster(Network):
         ]
 
     def digest(self) -> str:
-        """Return a fingerprint of the run: its events, and how many messages were sent."""
+        """Return a SHA-256 hash of the run's events, message count, step count and current time."""
         digest = hashlib.sha256()
         for time, name, event in self.trace:
             digest.update(f"{time!r} {name} {describe(event)}\n".encode())
@@ -265,7 +270,10 @@ class Cluster(Network):
         witnesses: Iterable[str] = (),
         on: Iterable[str] | None = None,
     ) -> None:
-        """Bootstrap a cluster of running servers, on all voters or only on those in `on`."""
+        """Call `bootstrap` on the servers in `on`, or on all voters if `on` is None.
+
+        The servers must already be running.
+        """
         configuration = Configuration(voters=voters, learners=learners, witnesses=witnesses)
         if self.invariants is not None:
             self.invariants.founded(configuration)
@@ -277,7 +285,7 @@ class Cluster(Network):
 
         Args:
             name: The server's ID.
-            config: The server's settings, instead of the default.
+            config: The server's settings; the cluster's `config` if None.
             origin: The time that the server's clock shows at the start of the simulation.
         """
         assert name not in self.disks, f"server {name} already exists"
@@ -312,7 +320,7 @@ class Cluster(Network):
         self._begin(name)
 
     def set_clock(self, name: str, rate: float) -> None:
-        """Set the rate of a server's clock; 1 is the rate of the simulation's clock."""
+        """Set the rate of a server's clock; 1.0 is the speed of simulated time."""
         self.expect(name)
         if not rate > 0:
             raise ValueError(f"rate must be above 0, not {rate}")
@@ -334,7 +342,8 @@ class Cluster(Network):
     def call(self, name: str, method: str, *args: Any, **options: Any) -> Any:
         """Call a server's input method with the current time appended; return the result.
 
-        A paused server receives the input when it resumes, and the result is None.
+        If the server is paused, the result is None, and the server receives the input when it
+        resumes. A `read` at a paused server is dropped instead, unless `check` is false.
 
         Raises:
             ValueError: No server with that name is running.
@@ -348,7 +357,8 @@ class Cluster(Network):
         """Run until there is a leader, or until `name` is the leader; return the leader's name.
 
         Raises:
-            InvariantBroken: No such leader was elected in `within` seconds.
+            InvariantBroken: No leader was elected, or `name` did not become the leader, in `within`
+                seconds.
         """
         if not self.names:
             raise ValueError("there are no servers yet: call `start(3)`")
@@ -370,7 +380,7 @@ class Cluster(Network):
         return leader
 
     def _prefer(self, name: str) -> None:
-        """Try to make a server the leader."""
+        """Transfer leadership to `name`, or make `name` campaign if there is no leader."""
         leader = self.leader
         with suppress(TransferRefused, CampaignRefused):
             if leader is None:
@@ -379,7 +389,7 @@ class Cluster(Network):
                 self.call(leader, "transfer", name)
 
     def propose(self, *payloads: bytes, at: str | None = None) -> Sequence[LogId]:
-        """Propose commands at the leader or at a given server; return their log positions."""
+        """Propose commands at the server `at` (default: the leader); return their `LogId`s."""
         found: Sequence[LogId] = self.call(at or self._lead(), "propose_many", payloads)
         return found
 
@@ -390,7 +400,10 @@ class Cluster(Network):
         return found
 
     def read(self, name: str, *, lease: bool = False) -> int:
-        """Begin a read; its result is checked and recorded in the trace."""
+        """Begin a linearizable read at the server `name`, and return the read's number.
+
+        The simulator checks the read's result and records the result in `trace`.
+        """
         number: int = self.call(name, "read", lease=lease)
         return number
 
@@ -449,7 +462,10 @@ class Cluster(Network):
     # --- the kernel's hooks
 
     def give(self, name: str, method: str, args: tuple[Any, ...], **options: Any) -> Any:
-        """Call a server's input now and route its outputs; return None if it is not running."""
+        """Call a server's input method and route the outputs; return the method's result.
+
+        The result is None if the server is paused or is not running.
+        """
         if self._on_input is not None and name in self.machines and name not in self._held:
             self._on_input(name, method, args)
         if method == "command" and args[0] == "read" and self.invariants is not None:
@@ -457,7 +473,7 @@ class Cluster(Network):
         return super().give(name, method, args, **options)
 
     def _give_read(self, name: str, args: tuple[Any, ...], options: dict[str, Any]) -> Any:
-        """Begin a read and record the minimum index it may return. A paused server ignores it."""
+        """Begin a read and record its minimum valid index; do nothing if the server is paused."""
         host = self.machines.get(name)
         if host is None or name in self._held:
             return None
@@ -483,7 +499,7 @@ class Cluster(Network):
             super().pump(name)
 
     def _drain(self, name: str, host: Host, _: None) -> None:
-        """Fetch the outputs of a busy process."""
+        """Poll and route the outputs of a process whose polling was delayed."""
         if host.is_over or self.held(name, self._drain, name, host, None, lossy=False):
             return
         host.is_busy = False
@@ -517,7 +533,7 @@ class Cluster(Network):
                 self.crash(name)
 
     def lag(self, source: str, to: str) -> float:
-        """Return how long a message takes."""
+        """Return the latency of one message from `source` to `to`, in seconds."""
         seconds = super().lag(source, to)
         if self.fifo:
             last = self._arrivals.get((source, to), 0.0)
@@ -541,7 +557,7 @@ class Cluster(Network):
         self.at(self.now + seconds, self._synced, host.name, host, count)
 
     def _synced(self, name: str, host: Host, count: int) -> None:
-        """Report the `Persist`s that are durable now, and sync any that arrived meanwhile."""
+        """Report the `Persist`s that are durable now, and start a sync of any later `Persist`s."""
         if host.is_over:
             return
         disk = self.disks[name]
@@ -615,7 +631,7 @@ class Cluster(Network):
         self._compare(host)
 
     def _compare_answers(self, name: str, index: int, answer: Any) -> None:
-        """Compare an application's result for an entry with the first server's."""
+        """Compare a server's result for an entry with the first result recorded for that entry."""
         if difference := self._answers.differ(name, index, answer):
             raise InvariantBroken("state-machine-safety", difference)
 

@@ -34,7 +34,7 @@ _DEFAULTS: dict[str, object] = {
 
 
 def describe(value: Any) -> str:
-    """Return a stable line for an output or a message.
+    """Format an output or a message as one line, which is the same in every run.
 
     >>> from raft.messages import RequestVote
     >>> describe(SendMessage(RequestVote("n2", "n1", 3, 7, 2)))
@@ -54,7 +54,7 @@ def describe(value: Any) -> str:
 
 
 def _message(message: Message) -> str:
-    """Return a message with its sender and receiver."""
+    """Format a message, beginning with its sender and receiver."""
     shown = [f"{message.source}->{message.to}", type(message).__name__, f"term={message.term}"]
     for name in message.__match_args__[3:]:
         value = getattr(message, name)
@@ -64,7 +64,7 @@ def _message(message: Message) -> str:
 
 
 def _persist(persist: Persist) -> str:
-    """Return a `Persist` without its empty fields."""
+    """Format a `Persist`, omitting its empty fields."""
     shown = [f"Persist {persist.seq} {_value(persist.hard_state)}"]
     if persist.snapshot is not None:
         shown.append(f"snapshot={_value(persist.snapshot)}")
@@ -92,13 +92,13 @@ def _entries(entries: Entries) -> str:
 
 
 def _words(value: Any) -> str:
-    """Return an attrs object as its name and fields."""
+    """Format an attrs object as its class name followed by its fields."""
     words = (f"{each.name}={_value(getattr(value, each.name))}" for each in fields(type(value)))
     return " ".join((type(value).__name__, *words))
 
 
 def _value(value: Any) -> str:  # noqa: C901, PLR0911 - one case per type
-    """Return one value in a short form, which is the same in every run."""
+    """Format one value in a short form, which is the same in every run."""
     match value:
         case Entries():
             return _entries(value)

@@ -1,7 +1,8 @@
-"""One server's disk: which `Persist`s are durable, and which are only written.
+"""A simulated server's disk, which tracks which `Persist`s are durable and which are unsynced.
 
-This module decides what survives a crash. It has no byte format (see `raft.wal`): each `Persist` is
-either durable or not. The invariants compare the protocol's messages with the durable state.
+This module decides what survives a crash. Unlike `raft.wal`, the module does not encode data as
+bytes, so a `Persist` survives either completely or not at all. The invariants compare the
+protocol's messages with the durable state.
 """
 
 from __future__ import annotations
@@ -26,9 +27,9 @@ class Disk:
         snapshot: The durable snapshot, or None.
         pending: `Persist`s that were written and are not durable yet, oldest first.
         applied: Index up to which the application's own state is durable.
-        is_liar: Whether the disk ever lost durable entries (`lose`).
+        is_liar: Whether `lose` was ever called to discard durable entries.
         state: The application's own state; None if it was never saved.
-        snapshots: The files of streamed snapshots; None if the server does not stream.
+        snapshots: The files of streamed snapshots; None if the server does not stream snapshots.
     """
 
     def __init__(self, trailing: int = 0) -> None:
@@ -50,7 +51,7 @@ class Disk:
 
     @property
     def last_index(self) -> int:
-        """Index up to which the log, the snapshot included, is durable."""
+        """The last durable index, whether it is in the log or covered by the snapshot."""
         return self._base + len(self._entries)
 
     def term_at(self, index: int) -> int | None:
@@ -124,7 +125,7 @@ class Disk:
             self._entries.extend(entries)
 
     def _keep_snapshot(self, snapshot: Snapshot, truncate_from: int) -> None:
-        """Replace the snapshot, and drop the entries that it covers, except the trailing ones."""
+        """Replace the snapshot, and drop the entries that it covers except the last `trailing`."""
         foreign = truncate_from and self.term_at(snapshot.index) != snapshot.term
         self.snapshot = snapshot
         if truncate_from:

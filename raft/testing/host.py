@@ -40,16 +40,17 @@ class Birth:
 class Application(Protocol):
     """The application that committed entries are applied to; it must be deterministic.
 
-    The simulator compares the results of `apply` between servers. After each batch of entries, it
-    also compares the application's `digest` attribute, if there is one. An application whose
-    `apply` returns nothing should have `digest`; otherwise an incomplete snapshot goes unnoticed.
+    The simulator compares the results of `apply` between servers. After each batch of entries, the
+    simulator also compares the application's `digest` attribute, if there is one. An application
+    whose `apply` returns None should have a `digest`, because otherwise an incomplete snapshot goes
+    unnoticed.
     """
 
     def apply(self, index: int, payload: bytes) -> object:
         """Apply one command and return its result, which must be the same on every server."""
 
     def snapshot(self) -> bytes:
-        """Return the whole state."""
+        """Return the application's whole state, serialized as bytes."""
 
     def restore(self, data: bytes) -> None:
         """Replace the state with a snapshot that `snapshot` returned."""
@@ -59,11 +60,12 @@ class Journal:
     """The default application of a cluster, which records the commands that it applies.
 
     A custom state machine applies entries and takes snapshots itself. A journal cannot read those
-    snapshots, so it has no checksum after restoring one.
+    snapshots, so its `digest` is None after it restores such a snapshot.
 
     Attributes:
         count: Number of commands applied.
-        digest: A checksum of all commands, in order; None if the journal has missed some.
+        digest: A checksum of all commands, in order; None after the journal has restored a snapshot
+            that it cannot read.
         recent: The commands since the last restore.
     """
 
@@ -82,10 +84,11 @@ class Journal:
         self.recent.append(payload)
 
     def snapshot(self) -> bytes:
-        """Return the state: 12 bytes, plus one byte per command up to 500.
+        """Return the count and the checksum (12 bytes), padded by one byte per command up to 500.
 
         Raises:
-            ValueError: The journal lacks the state, because a custom state machine holds the state.
+            ValueError: `digest` is None, because the journal restored a custom state machine's
+                snapshot.
         """
         if self.digest is None:
             raise ValueError(
@@ -128,12 +131,12 @@ class Clock:
         return self._shared + (local - self._local) / self.rate
 
     def set_rate(self, rate: float, now: float) -> None:
-        """Run at another rate from `now` on."""
+        """Change the clock's rate to `rate` from the simulation time `now` on."""
         self._local, self._shared, self.rate = self.local(now), now, rate
 
 
 class Host:
-    """One process of a server, from start to crash. The network kernel drives it.
+    """One process of a server, from start to crash. `Network` calls its methods.
 
     Attributes:
         name: The server's id.
@@ -141,7 +144,8 @@ class Host:
         machine: The state machine that the factory created.
         application: The application that committed entries are applied to.
         applied: The last index that the application has applied.
-        restored: Index of the stored snapshot until the state machine has reported it, then 0.
+        restored: Index of the stored snapshot that the application was restored from at startup.
+            The value is 0 if there was none, and after the first `SnapshotInstalled`.
         clock: The server's clock, which survives restarts.
         is_over: Whether the process has crashed, and so produces no more outputs.
         is_busy: Whether polling of the outputs is delayed.
@@ -190,5 +194,5 @@ class Host:
         self.machine.persisted(seq, self.clock.local(now))
 
     def command(self, method: str, args: tuple[Any, ...], now: float, **options: Any) -> Any:
-        """Call one of the state machine's other inputs."""
+        """Call the state machine's input `method` with `args` and the server's local time."""
         return getattr(self.machine, method)(*args, self.clock.local(now), **options)

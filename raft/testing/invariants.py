@@ -3,10 +3,10 @@
 The simulator runs these checks after every step. The checks are incremental, so their cost does not
 grow with the log.
 
-The checks are exact but cheap because of one table, which maps each (index, term) to the entry and
-the term of the preceding entry. If every log agrees with the table, then by induction two logs that
-match at one index match at all earlier indexes (Log Matching). The other rules therefore need to
-check only one index.
+The checks are exact but cheap because they use one table, which maps each (index, term) to the
+entry and the term of the preceding entry. If every log agrees with the table, then by induction two
+logs that match at one index match at all earlier indexes (Log Matching). The other rules therefore
+need to check only one index.
 
 Source: Raft paper figure 3; dissertation 3.6.3 (safety), 4 (membership), 6.4 (reads).
 """
@@ -29,7 +29,8 @@ from raft.testing.disk import Disk
 
 #: Maximum number of messages and writes that a server may output in one step.
 OUTPUTS_MAX = 4096
-#: Sampling interval for the check that sent messages are not modified, and its batch size.
+#: One in `WATCH_EVERY` sent messages is sampled. Each sampled message is checked for modification
+#: after `WATCHED_MAX` more messages have been sampled.
 WATCH_EVERY = 16
 WATCHED_MAX = 64
 #: Number of steps between checks of each server's internal invariants and of follower progress.
@@ -76,7 +77,7 @@ class _Life:
 
 
 class Invariants:
-    """The checks of one run.
+    """The invariant checker of one simulation run. The table lists the rules by name.
 
     | rule | what it means |
     |---|---|
@@ -86,24 +87,25 @@ class Invariants:
     | `log-matching` | logs with the same term at an index are identical up to that index |
     | `leader-completeness` | a new leader has every entry that was ever committed |
     | `state-machine-safety` | every server applies the same entries, each once, without gaps |
-    | `monotonic` | term, commit and applied index never decrease; a crash keeps the term |
-    | `committed-is-durable` | a leader commits entries of its term that a quorum has on disk |
-    | `configuration-safety` | one change at a time; old and new quorums always share a server |
+    | `monotonic` | term and commit index never decrease; a durable term survives a crash |
+    | `committed-is-durable` | a leader commits entries of its term once a quorum has them on disk |
+    | `configuration-safety` | at most one change is pending; old and new quorums overlap |
     | `outcomes` | an entry that was reported as lost is never committed |
-    | `reads` | a read sees every entry that a client knew of when it began |
+    | `reads` | a read sees every entry that any server applied before the read began |
     | `progress` | a leader's match index never exceeds the follower's durable log |
     | `outbox` | the state that a message reports is durable when it is sent |
     | `mutation` | a message is not modified after it is sent |
-    | `busy` | after a timeout the next deadline is later |
+    | `busy` | after `handle_timeout`, the next deadline is in the future |
     | `bounded` | every step has a bounded number of outputs |
     """
 
     def __init__(self, *, every: int = EVERY) -> None:
-        """Start without servers; run the expensive checks every `every` steps (never if 0)."""
+        """Create a checker that runs expensive checks every `every` steps, or never if 0."""
         self.every = every
-        #: The leader of each term: its name and its process number.
+        #: The leader of each term: its name and the sequence number of its process (`Host.life`).
         self.leaders: dict[int, tuple[str, int]] = {}
-        #: The highest index that is committed anywhere, and the terms of all committed entries.
+        #: The highest index that any server has committed. `committed` holds the terms of all
+        #: committed entries.
         self.commit = 0
         self.committed: dict[int, int] = {}
         # The highest index that the leader of each term has committed.
@@ -371,7 +373,7 @@ class Invariants:
         life.applied = snapshot.index
 
     def configurations(self) -> list[Configuration]:
-        """Return the newest committed configuration, and later ones that may still commit."""
+        """Return the newest committed configuration, and later configurations that may commit."""
         changes = {at: known[3] for at, known in self._entries.items() if known[3] is not None}
         committed = [index for index, term in changes if self.committed.get(index) == term]
         newest = max(committed, default=0)
@@ -418,10 +420,11 @@ class Invariants:
         self._lives[name].floors[read] = floor
 
     def read_ended(self, name: str, read: int, index: int | None) -> None:
-        """Check a read's result, which is None if the read failed.
+        """Check a finished read; `index` is the read index, or None if the read failed.
 
         Raises:
-            InvariantBroken: The read misses entries that a client knew of when the read began.
+            InvariantBroken: The read index is below an index that was applied or read before the
+                read began, or the server has not yet applied the read index.
         """
         life = self._lives[name]
         floor = life.floors.pop(read, 0)
@@ -436,7 +439,7 @@ class Invariants:
         self._known = max(self._known, index)
 
     def open_reads(self, names: Iterable[str]) -> list[tuple[str, int]]:
-        """Return the unfinished reads of these servers' current processes."""
+        """Return the unfinished reads of the servers in `names`, since each server's last start."""
         return [(name, read) for name in names for read in self._lives[name].floors]
 
     # --- steps
@@ -484,7 +487,11 @@ class Invariants:
     def _check_leader(
         self, name: str, life_number: int, life: _Life, machine: Any, *, led: bool
     ) -> None:
-        """Check a leader, with additional checks for a newly elected one."""
+        """Check the invariants of a leader; `led` is whether it already led this term.
+
+        A new leader must satisfy Election Safety and Leader Completeness. The log of an existing
+        leader must not shrink.
+        """
         term, last = machine.term, machine.last_index
         if led:
             if last < life.last:

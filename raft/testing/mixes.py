@@ -42,7 +42,7 @@ WEIGHTS: dict[str, float] = {
     "reload": 1,
 }
 
-#: The steps that each theme makes more frequent.
+#: For each theme, the step weights that override `WEIGHTS`.
 THEMES: dict[str, dict[str, float]] = {
     "plain": {},
     "leaders": {"campaign": 15, "partition": 10, "heal": 12, "crash_at_seam": 12, "restart": 25},
@@ -69,13 +69,14 @@ class Mix:
         sync: Minimum and maximum duration of a sync, in seconds.
         poll_delay: Maximum delay before outputs are polled, in seconds.
         fifo: Whether messages between two servers never overtake each other.
-        loss: Probability that a message is lost. `duplication` and `reordering` are the
-            probabilities that a message is duplicated and that it is delayed.
+        loss: Probability that a message is lost.
+        duplication: Probability that a message is delivered twice.
+        reordering: Probability that a message is delayed, so that later messages can overtake it.
         aim: Probability that a fault targets the leader, if there is one.
         pace: Seconds between two steps, on average.
         rates: Minimum and maximum clock rate.
         trailing: Number of entries covered by a snapshot that disks retain.
-        wire: Whether messages go through the codec.
+        wire: Whether each message is encoded and decoded with `raft.codec` before delivery.
         wal: Whether the disks store their data in the format of `raft.wal`.
         weights: The relative frequency of each kind of step.
     """

@@ -14,8 +14,9 @@ from raft.testing.invariants import InvariantBroken
 if TYPE_CHECKING:
     from raft.testing.cluster import Cluster
 
-#: Time, in maximum election timeouts, after which a healed cluster has one leader and one log. The
-#: followers' catch-up time (a round trip and a sync per message) is added.
+#: Time, in maximum election timeouts, within which a healed cluster must elect a leader and bring
+#: all logs into agreement. `check_agreement` adds the followers' catch-up time, which is one round
+#: trip and one sync per message.
 LIVENESS_TIMEOUTS = 20
 #: The maximum duration of one round trip and one sync in a healed cluster, in seconds.
 ROUND_TRIP = 0.05
@@ -54,7 +55,8 @@ def check_rest(cluster: Cluster, seconds: float) -> None:
     """Run a converged cluster without load, and check that it sends almost no messages.
 
     Raises:
-        InvariantBroken: The cluster sends more than heartbeats, or should be quiescent and is not.
+        InvariantBroken: The cluster sends more messages than heartbeats account for, or fails to
+            become or stay quiescent although it may quiesce.
     """
     before = cluster.messages
     cluster.run(seconds)
@@ -75,7 +77,7 @@ def check_rest(cluster: Cluster, seconds: float) -> None:
 
 
 def standing(cluster: Cluster) -> str:
-    """Return the state of each server, as text."""
+    """Return a one-line summary of each running server's state, for failure messages."""
     lines = []
     for name in cluster.machines:
         machine = cluster.machine(name)
@@ -87,7 +89,7 @@ def standing(cluster: Cluster) -> str:
 
 
 def _may_sleep(cluster: Cluster, leader: str) -> bool:
-    """Return whether a group may quiesce: all members run, have converged, and enable it."""
+    """Return whether all members are running, have converged, and enable `Config.quiescence`."""
     configuration = cluster.machine(leader).configuration
     members = configuration.members
     return (

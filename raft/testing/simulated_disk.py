@@ -39,12 +39,13 @@ class SimulatedDisk(Files):
 
     Args:
         rng: Determines what survives a crash.
-        sector: Size of the unit that is written or lost as a whole.
+        sector: The sector size in bytes. After a crash, each unsynced sector is independently
+            intact, zeroed or partly written.
 
     Attributes:
-        operations: Number of operations so far; the disk stops working at `stop_at`.
-        stop_at: Number of operations after which every further operation raises `DiskStopped`, or
-            None.
+        operations: Number of appends, syncs and deletions so far.
+        stop_at: The value of `operations` from which every append, sync and deletion raises
+            `DiskStopped`. None disables the limit.
     """
 
     def __init__(self, rng: Random, sector: int = 512) -> None:
@@ -57,11 +58,11 @@ class SimulatedDisk(Files):
         self._deleted: dict[str, _File] = {}
 
     def names(self) -> list[str]:
-        """Return the names of all files, in order."""
+        """Return the names of all files, sorted."""
         return sorted(self._files)
 
     def read(self, name: str, begin: int = 0, size: int | None = None) -> bytes:
-        """Return a file's content from `begin` on, at most `size` bytes of it."""
+        """Return at most `size` bytes of a file from offset `begin`; None reads to the end."""
         end = None if size is None else begin + size
         return bytes(self._files[name].content[begin:end])
 
@@ -89,7 +90,7 @@ class SimulatedDisk(Files):
         self._deleted[name] = self._files.pop(name)
 
     def crash(self) -> None:
-        """Simulate a power loss: keep what was synced, and a random part of the rest."""
+        """Simulate a power loss: keep all synced data, and a random part of the unsynced data."""
         rng = self._rng
         self.stop_at = None
         for name, file in sorted(self._deleted.items()):
@@ -106,7 +107,7 @@ class SimulatedDisk(Files):
             file.durable, file.is_named = len(file.content), True
 
     def flip(self, name: str, position: int, mask: int) -> None:
-        """Damage a byte that was written: flip the bits of `mask`."""
+        """Corrupt the byte at `position` in the file `name` by flipping the bits set in `mask`."""
         self._files[name].content[position] ^= mask
 
     def _left_of(self, data: bytes) -> bytes:

@@ -1,8 +1,8 @@
 """The steps of a simulation scenario: readable, repeatable faults and client calls.
 
-`raft.testing.strategies` lets Hypothesis choose the steps. A step that does not apply when it is
-reached does nothing, so a failing list can be shrunk. The code between the markers is identical in
-`memberlist.testing.steps`.
+`raft.testing.strategies` lets Hypothesis choose the steps. A step that is impossible in the
+cluster's current state does nothing, so Hypothesis can shrink a failing list of steps. The section
+marked "steps of all simulators" is identical to that section in `memberlist.testing.steps`.
 
 >>> from raft.testing import Cluster
 >>> cluster = Cluster(seed=1)

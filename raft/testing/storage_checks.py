@@ -45,7 +45,10 @@ _VOTERS = Configuration(("n1", "n2", "n3"))
 
 
 def essence(stored: Stored) -> tuple[HardState, Snapshot | None, list[Entry]]:
-    """Return the state without the entries that the snapshot covers, which a storage may drop."""
+    """Return the hard state, the snapshot, and the entries after the snapshot.
+
+    Entries that the snapshot covers are omitted, because a storage may drop them.
+    """
     behind = stored.snapshot.index if stored.snapshot else 0
     log = [entry for entry in stored.entries if entry.index > behind]
     return stored.hard_state, stored.snapshot, log
@@ -107,7 +110,7 @@ class PersistModel:
         return Persist(len(self.states) - 1, hard_state, entries, snapshot, truncate_from)
 
     def prefix(self, stored: Stored) -> int:
-        """Return the number of `Persist`s after which this state held, or -1 if it never did."""
+        """Return the number of `Persist`s that produced the state `stored`, or -1 if none did."""
         found = essence(stored)
         for number in range(len(self.states) - 1, -1, -1):
             if essence(self.states[number]) == found:
@@ -143,7 +146,7 @@ class PersistModel:
         return self.put(HardState(term, None, commit), Entries.of(made), None, truncate_from)
 
     def _snapshot_of_leader(self) -> Persist:
-        """Install a snapshot beyond the end of the log."""
+        """Return a `Persist` that installs a snapshot beyond the end of the log."""
         term, _, last = self._bounds()
         index = last + self._rng.randint(1, 5)
         data = self._rng.randbytes(self._rng.randint(0, 80))
@@ -151,7 +154,7 @@ class PersistModel:
         return self.put(HardState(term, None, index), NO_ENTRIES, snapshot, index + 1)
 
     def _snapshot_of_own(self) -> Persist:
-        """Compact up to a committed entry, if there is one."""
+        """Return a `Persist` that compacts the log up to a committed entry, if there is one."""
         term, commit, _ = self._bounds()
         old = self.states[-1]
         log = old.entries
@@ -205,7 +208,7 @@ def _writes(open_storage: Open, *written: tuple[HardState, Entries, Snapshot | N
 
 
 def _log(first: int, *terms: int) -> Entries:
-    """Return entries of these terms."""
+    """Return one entry for each of `terms`, with consecutive indexes from `first` on."""
     return Entries.of(
         Entry(term, index, b"%d/%d" % (term, index)) for index, term in enumerate(terms, first)
     )
@@ -221,7 +224,10 @@ def a_new_place_is_empty(open_storage: Open) -> None:
 
 
 def term_vote_and_commit_index_are_kept_together(open_storage: Open) -> None:
-    """The last hard state is stored atomically: mixing terms and votes could allow two votes."""
+    """The term, the vote and the commit index of the last hard state are stored together.
+
+    A term and a vote from different writes could let a server vote twice in one term.
+    """
     states = [
         HardState(1, "n1", 0),
         HardState(2, None, 0),
@@ -259,7 +265,7 @@ def entries_replace_everything_from_their_first_index_on(open_storage: Open) -> 
 
 
 def a_truncation_removes_the_tail(open_storage: Open) -> None:
-    """A truncation works alone, and is applied before the entries of the same `Persist`."""
+    """`truncate_from` works without new entries, and is applied before any new entries."""
     state = HardState(2)
     _writes(
         open_storage,
@@ -305,7 +311,7 @@ def many_are_written_as_one_by_one(open_storage: Open) -> None:
 
 
 def nothing_is_forgotten_over_many_lives(open_storage: Open) -> None:
-    """Random histories survive many restarts."""
+    """Random sequences of writes are preserved when the storage is reopened many times."""
     for seed in range(5):
         rng = Random(seed)
         with _opened(open_storage) as storage:

@@ -2,7 +2,7 @@
 
 This module defines the generated steps and the end of a scenario. At the end, all faults stop, and
 the cluster must converge and become idle. This is the only module of the package that needs
-`hypothesis`, so no other module imports it.
+`hypothesis`, so no other module imports this module.
 
 To test a property of your own application:
 
@@ -104,7 +104,7 @@ class _Run(Run):
         super().take(evolve(step, **found) if found else step)  # type: ignore[misc]
 
     def hear(self) -> None:
-        """Record the results of `raft.statemachine` requests, too."""
+        """Record new responses, including the results of `raft.statemachine` requests."""
         for time, name, event in self.cluster.trace[self._seen :]:
             if isinstance(event, RequestCompleted) and (name, event.request) in self._waiting:
                 asked = self._waiting.pop((name, event.request))
@@ -113,12 +113,12 @@ class _Run(Run):
 
 
 def proposals(payloads: SearchStrategy[bytes]) -> SearchStrategy[Step]:
-    """Return steps that propose a command at the leader."""
+    """Return a strategy for steps that propose a command at the leader."""
     return st.builds(Propose, payloads)
 
 
 def calls(method: str, *args: SearchStrategy[Any], servers: int = SERVERS) -> SearchStrategy[Step]:
-    """Return steps that call an input of any server.
+    """Return a strategy for steps that call the input method `method` of a random server.
 
     Args:
         method: The input's name; the time argument is added automatically.
@@ -129,7 +129,7 @@ def calls(method: str, *args: SearchStrategy[Any], servers: int = SERVERS) -> Se
 
 
 def faults(servers: int = SERVERS) -> SearchStrategy[Step]:
-    """Return steps that crash, restart, partition, heal, pause and compact servers."""
+    """Return a strategy for crashes, restarts, partitions, repairs, pauses and compactions."""
     names = _names(servers)
     return _one_of(
         st.builds(Restart, names),
@@ -151,7 +151,7 @@ def _one_of(*groups: SearchStrategy[Step]) -> SearchStrategy[Step]:
 def scenarios(
     *uses: SearchStrategy[Step], servers: int = SERVERS, steps_max: int = 60
 ) -> SearchStrategy[list[Step]]:
-    """Return lists of steps that interleave client calls with faults.
+    """Return a strategy for lists of steps that interleave client calls with faults.
 
     Args:
         uses: Strategies from `proposals` or `calls`, or custom strategies. Together, their steps
@@ -178,7 +178,8 @@ def play(
         heals: Whether all faults stop after the last step, and the cluster must recover.
 
     Raises:
-        InvariantBroken: An invariant is broken, or the healed cluster is stuck.
+        InvariantBroken: An invariant is broken, or the cluster makes no progress after all faults
+            are healed.
     """
     run = _begun(cluster, servers)
     for step in scenario:

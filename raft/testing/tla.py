@@ -7,17 +7,17 @@ each line to a callback and writes no files.
 
 TLC checks the lines against etcd-io/raft's tla/Traceetcdraft.tla and .cfg and tla/etcdraft.tla. A
 few hundred lines take seconds. That repository's tla/README.md gives the command, which needs
-CommunityModules. The traces were tested with TLC 2.15 without CommunityModules. To do the same, put
-the lines in a module that defines `TraceLog`, define the few operators that are missing, and remove
-the definitions that use `TLCGet`. In that setup, a trace is accepted if TLC takes the step of its
-last line.
+CommunityModules. The traces were tested with TLC 2.15 without CommunityModules. To run TLC without
+CommunityModules, put the lines in a module that defines `TraceLog`, define the few operators that
+are missing, and remove the definitions that use `TLCGet`. In that setup, a trace is accepted if TLC
+takes the step of its last line.
 
 The specification has no pre-vote, check-quorum, commit indexes in votes or joint configurations.
-The first three are disabled here, and a traced run must not use joint configurations. Reads,
-transfers and forwarding are not traced. As in etcd, a received message is logged with the state
-before it is handled, and every other event with the state after it. Servers are numbered. A
-server's own vote and acknowledgement are messages to itself, which take effect when they are
-durable.
+`TlaTrace` disables the first three features, and a traced run must not use joint configurations.
+Reads, transfers and forwarding are not traced. As in etcd, a received message is logged with the
+server's state before the message is handled. Every other event is logged with the state after the
+event. The trace identifies servers by number instead of by name. A server's own vote and
+acknowledgement are messages to itself, which take effect when they are durable.
 
 TLC also rejects a correct run if it contains something that the specification excludes:
 
@@ -221,7 +221,7 @@ class TlaTrace:
         self._show("SendRequestVoteResponse", name, _own_vote(machine))
 
     def _catch_up(self, name: str) -> None:
-        """Log changes that no output has revealed: a candidate's next term, a leader's entries.
+        """Log any new term of a candidate, and any new entries or commit index of a leader.
 
         Nothing is logged once the leader is in a later term, because its `Raft` no longer has the
         state of its leadership.

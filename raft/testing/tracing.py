@@ -1,4 +1,4 @@
-"""Trace records of a Raft cluster: the fields of its messages and states.
+"""Records a simulated Raft cluster's messages and server states as trace records.
 
 >>> from raft.testing import Cluster
 >>> cluster, records = Cluster(seed=1), []
@@ -27,7 +27,8 @@ _LOG_SHOWN = 24
 def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
     """Start tracing a cluster. `raft.testing.tracer` describes the record format.
 
-    In addition to the fields of `state`, a server's state has `due`, the time of its next timeout.
+    A server's state in the trace has the fields that `state` returns, plus `due`, the time of the
+    server's next timeout.
     """
 
     def state_of(name: str) -> Record:

@@ -1,7 +1,7 @@
 """A server's disk that stores the real bytes of the write-ahead log, with torn writes.
 
-This disk is slower than `raft.testing.disk`, but tests `raft.wal` at every crash: all durable
-writes must be recovered, and other writes may be recovered in part.
+`WalDisk` is slower than `raft.testing.Disk`, but tests `raft.wal` at every crash. All durable
+writes must be recovered, and unsynced writes may be recovered in part.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class WalDisk(Disk):
         )
 
     def _load(self, stored: Stored) -> None:
-        """Set the durable state to the recovered one."""
+        """Replace this disk's durable state with the recovered state `stored`."""
         self.hard_state, self.snapshot = stored.hard_state, stored.snapshot
         self._entries = list(stored.entries)
         covered = stored.snapshot.index if stored.snapshot is not None else 0

@@ -1,28 +1,29 @@
 """A sans-I/O write-ahead log, which encodes a server's persistent state as bytes for files.
 
-`WalStorage` follows all the rules below, on any object with the six operations of `Files`. At a
-lower level, `WalWriter` turns `Persist`s into bytes to append. `Recovery` turns the bytes back into
-the state that a server starts from, and distinguishes corruption from a torn last write. `read_log`
-verifies a directory without writing to it, and `salvage` returns the readable part of a damaged
-log.
+`WalStorage` implements all the rules below, and accepts any object with the six methods of `Files`
+as its disk. At a lower level, `WalWriter` turns `Persist`s into bytes to append. `Recovery` turns
+the bytes back into the state that a server starts from, and distinguishes corruption from a torn
+last write. `read_log` verifies a directory without writing to it, and `salvage` returns the
+readable part of a damaged log.
 
 A driver must follow these rules for recovery to be correct after a crash at any moment:
 
 1. A segment is a new file, named by its number, that begins with the bytes of `begin_segment`. Sync
-   the previous segment, then the new file and its directory, and then call `synced`. Until then the
-   writer rejects appends.
+   the previous segment, then the new file and its directory, and then call `synced`. The writer
+   rejects appends until `synced` is called.
 2. Append the bytes of `append` and `mark`, in the order of the calls, to the latest segment only.
 3. Call `synced(number)` and `Raft.persisted(seq)` only after syncing every file that holds records
    up to that point. Any number of records may share one sync.
 4. A snapshot's data is a separate file. Sync that file and its directory before appending the
    `Persist` with the snapshot. Keep the file until a later snapshot's record is durable.
 5. After each sync, append `watermark()` to a separate file, without syncing that file. After a
-   restart, replace the file instead of appending. The watermark lets `Recovery` distinguish a log
-   that has lost its end from a torn last write. A driver without such a file can append `mark()` to
-   the segment, which detects a damaged last record but not a truncated or deleted segment.
-6. Start from `Recovery`, given the watermark file and all segments in order. Sync every file that
-   was read before creating the `Raft`, because `Raft` treats all recovered data as durable. Then
-   begin a new segment. Never append to, truncate or repair an old segment.
+   restart, replace the file instead of appending. The watermark records how far the log is durable,
+   so `Recovery` can distinguish the loss of durable records from a torn last write. A driver
+   without such a file can append `mark()` to the segment, which detects a damaged last record but
+   not a truncated or deleted segment.
+6. At startup, pass the watermark file and all segments, in order, to `Recovery`. Sync every file
+   that was read before creating the `Raft`, because `Raft` treats all recovered data as durable.
+   Then begin a new segment. Never append to, truncate or repair an old segment.
 7. Delete only the segments that `release` returned, oldest first, and sync the directory after each
    deletion. Otherwise, a crash could restore an older segment without its successor and leave a
    gap.

@@ -21,8 +21,8 @@ class WalDamaged(RaftError):
     Attributes:
         file: Name of the damaged or missing file.
         problem: The message without the remedy.
-        voters: Number of voters in the last configuration that was written to the log, or 0 if that
-            is unknown. With three or more voters, the other voters can replace this server.
+        voters: Number of voters in the last configuration that was written to the log, or 0 if the
+            number is unknown. With three or more voters, the other voters can replace this server.
     """
 
     def __init__(self, file: str, problem: str) -> None:
@@ -68,7 +68,7 @@ class WalForeign(RaftError):
 
     Attributes:
         segment: Number of the segment, according to its file name.
-        file: That file name.
+        file: The segment's file name.
         reason: A description of the mismatch.
     """
 

@@ -20,10 +20,10 @@ class Files(Protocol):
     """
 
     def names(self) -> Sequence[str]:
-        """Return the names of all files, in order."""
+        """Return the names of all files, sorted."""
 
     def read(self, name: str, begin: int = 0, size: int | None = None, /) -> bytes:
-        """Return a file's content from `begin` on, at most `size` bytes of it."""
+        """Return at most `size` bytes of a file from offset `begin`; None reads to the end."""
 
     def append(self, name: str, data: SnapshotData, /) -> None:
         """Write all of the data to the end of a file, which is created if it doesn't exist."""

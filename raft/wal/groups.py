@@ -1,10 +1,11 @@
 """The state of many Raft groups in one log, so that one sync makes all their writes durable.
 
 The shared log is an ordinary storage, whose entries are the records of this module. A record holds
-either a group's whole state (its base), one `Persist` of the group, or its deletion. The shared log
-is needed only from the oldest base on. When the shared log has grown to twice the size of the live
-data, each write also rewrites a few of the groups with the oldest bases. An empty snapshot then
-lets the shared log delete its oldest segments. An idle group therefore never pins old segments.
+either a group's whole state (the group's "base"), one `Persist` of the group, or the group's
+deletion. Records before the oldest current base are no longer needed. When the shared log has grown
+to twice the size of the live data, each write also appends new bases for the few groups whose bases
+are oldest. A snapshot without data is then written to the shared log, so that the log can delete
+its oldest segments. An idle group therefore never prevents the deletion of old segments.
 
 Source: TiKV's raft-engine, on rewriting the live data of old segments.
 """
@@ -75,7 +76,7 @@ class _State:
             self.log.truncate(index)
 
     def whole(self) -> Persist:
-        """Return the `Persist` that creates this state from nothing."""
+        """Return a `Persist` that produces this state when it is applied to an empty state."""
         entries = self.log.entries(self.log.first_index, self.log.last_index)
         return Persist(0, self.hard_state, entries, self.snapshot)
 
@@ -266,7 +267,10 @@ class GroupStorage:
     # --- reclaiming space
 
     def _rewrite(self, budget: int) -> list[bytes]:
-        """Return new bases for the oldest groups, about `budget` bytes, if the log is too long."""
+        """Return new base records for the groups with the oldest bases, if the log is too long.
+
+        The records have a total size of about `budget` bytes at most.
+        """
         records, end = [], self._position + budget
         while self._states and self._position < end:
             group, state = next(iter(self._states.items()))
@@ -276,7 +280,10 @@ class GroupStorage:
         return records
 
     def _release(self) -> list[Persist]:
-        """Return a snapshot that covers the records before the oldest base, if they are large."""
+        """Return a `Persist` with a snapshot that covers the records before the oldest base.
+
+        The result is an empty list until those records exceed half of `slack_bytes`.
+        """
         index, position = self._index, self._position
         if self._states:
             oldest = next(iter(self._states.values()))

@@ -19,7 +19,7 @@ def segment_name(segment: int) -> str:
 
 
 def snapshot_name(record: int) -> str:
-    """Return the file name of the snapshot that a record refers to."""
+    """Return the file name of the snapshot that the record with number `record` refers to."""
     return f"{record:020}.snapshot"
 
 

@@ -35,7 +35,7 @@ class LogContents:
 
 
 def read_log(disk: Files, *, trailing: int = 1024) -> LogContents:
-    """Read and verify a log. Nothing is written, so this is safe on a damaged directory.
+    """Read and verify a log. Nothing is written, so the call is safe on a damaged directory.
 
     Args:
         disk: The directory with the files.
@@ -91,7 +91,10 @@ def salvage(disk: Files) -> Stored:
 
 
 def _salvaged(disk: Files, recovered: Recovered) -> Stored:
-    """Return the state with its snapshot. If the log is complete, the snapshot may be missing."""
+    """Return the recovered state with its snapshot's data.
+
+    A missing snapshot is omitted from the result if the log still begins at index 1.
+    """
     try:
         return _with_snapshot(disk, recovered, 0).stored
     except SnapshotMissing:

@@ -5,9 +5,9 @@ the segments.
 
 A segment is a file that contains a preamble, a record that repeats the state so far, and then one
 record for each `Persist`. Every record contains its own number, and the number of the last record
-that was durable when it was written. The second number distinguishes corruption from a torn tail. A
-bad record is corruption if a later record shows that the bad record was durable; otherwise it is a
-torn tail.
+that was durable when it was written. The second number distinguishes corruption from a torn tail,
+which is a last write that a crash interrupted. A bad record is corruption if a later record shows
+that the bad record was durable; otherwise it is a torn tail.
 
 Checksums are seeded with the log's random id, the segment and the position. Recovery therefore
 rejects a payload that imitates a record, and an old record in a recycled or misplaced block.
@@ -59,7 +59,8 @@ _MAGIC = b"RAFTWAL"
 _PREAMBLE = Struct("<7sB16sQI")
 PREAMBLE_BYTES = _PREAMBLE.size
 
-#: The first bytes of every record. Recovery searches for them to find records after any damage.
+#: The first bytes of every record. Recovery searches for these bytes to find records after any
+#: damage.
 RECORD_MAGIC = b"\xf5\xd7\x1a"
 # Magic, kind, size of the body, number, durable number, checksum of the body, checksum of the
 # header.
@@ -75,7 +76,7 @@ class RecordKind(IntEnum):
     SEGMENT = 1
     """The first record of a segment, which repeats the current hard state and snapshot marker."""
     PERSIST = 2
-    """One `Persist`, or a part of a very large one."""
+    """One `Persist`, or one part of a `Persist` whose entries exceed `SPLIT_BYTES`."""
     MARK = 3
     """A record without a body, which only reports the number of the last durable record."""
 
@@ -111,8 +112,8 @@ class SnapshotMarker:
             snapshot: The snapshot.
             checksum: CRC-32 of the snapshot's data, if known. A program that writes the data in
                 pieces can compute the checksum with `zlib.crc32(piece, checksum)`. If None, this
-                call computes the checksum, which takes about a second per gigabyte; use a separate
-                thread.
+                call computes the checksum. The computation takes about a second per gigabyte, so
+                run it on a separate thread.
 
         Complexity: O(1) with a checksum, else O(bytes of the data).
         """
@@ -157,7 +158,8 @@ class Header:
         kind: A `RecordKind`, unless a later release wrote the record.
         size: Size of the body.
         number: Increases by one from each record to the next, across segments; the first is 1.
-        durable: Number up to which all records were durable when this record was written.
+        durable: The record number up to which all records were durable when this record was
+            written.
         checksum: The checksum of the body.
     """
 
@@ -200,7 +202,7 @@ def encode_record(kind: int, body: bytes, number: int, durable: int, seed: int) 
         kind: The record's `RecordKind`.
         body: Encoded body, at most `BODY_BYTES_MAX`; empty for a mark.
         number: The record's number.
-        durable: Number up to which all records are known to be durable.
+        durable: The record number up to which all records are known to be durable.
         seed: `segment_seed` plus the position of the record in the segment.
     """
     seed &= _U32
@@ -264,10 +266,11 @@ def encode_body(body: Body) -> bytes:
 
 
 def decode_body(data: bytes) -> Body:
-    """Return the body of a record.
+    """Decode the body of a record.
 
     Raises:
-        ValueError: `data` is not a body of this version, although the checksums were right.
+        ValueError: `data` is not a body of this version, even though the record's checksums may be
+            valid.
     """
     try:
         elements = msgpack.unpackb(data, use_list=False, max_array_len=64, max_map_len=0)

@@ -17,7 +17,7 @@ from raft.wal.records import SnapshotMarker
 
 @frozen
 class TornTail:
-    """The end of the readable log, which is followed by a torn write.
+    """The position at which the readable log ends and an incomplete (torn) write begins.
 
     Attributes:
         segment: Number of the segment.
@@ -33,13 +33,14 @@ class Recovered:
     """The contents of a log: all durable writes, and possibly some later writes.
 
     Attributes:
-        hard_state: Term, vote, commit index.
+        hard_state: The term, the vote and the commit index.
         snapshot: The last snapshot, without its data, or None.
-        entries: The log.
+        entries: The recovered log entries.
         torn: Where a torn tail begins, or None.
         log_id: The random id of the log, or None if there is none yet.
         last_number: Number of the last record.
-        segments: For each segment, in order, the largest index of an entry in it, or 0.
+        segments: The highest entry index in each segment, keyed by segment number in ascending
+            order. The value is 0 for a segment without entries.
         snapshot_record: Number of the record that introduced the snapshot; 0 if that record's
             segment has been deleted.
     """
@@ -60,8 +61,8 @@ class Recovered:
 
         Args:
             data: The snapshot's data; None only if there is no snapshot.
-            applied: Index up to which the application's own state is durable, if it has durable
-                state.
+            applied: Index up to which the application's own state is durable; 0 if the application
+                has no durable state.
             trailing: Number of entries covered by the snapshot to keep for slow followers.
 
         Raises:

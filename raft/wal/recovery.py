@@ -37,7 +37,7 @@ from raft.wal.replay import Replay
 from raft.wal.watermark import last_watermark
 
 FIRST_SEGMENT_BYTES: Final = PREAMBLE_BYTES + HEADER_BYTES + len(encode_body(Body(HardState())))
-"""Size of the first segment of a new log until its first record is durable."""
+"""Size of a new log's first segment when it contains only the preamble and the first record."""
 
 
 class Recovery:
@@ -47,7 +47,7 @@ class Recovery:
 
     Args:
         watermark: The content of the watermark file. Without the watermark, a log that has lost its
-            end cannot be distinguished from one whose last write was torn.
+            last durable records cannot be distinguished from a log whose last write was torn.
 
     Attributes:
         last_segment: Number of the last segment from which a record was read; 0 before the first.
@@ -128,8 +128,8 @@ class Recovery:
         """Return the contents of the log.
 
         Raises:
-            WalCorrupted: As for `feed`, or the log ends before the watermark, or entries after the
-                snapshot are missing.
+            WalCorrupted: A record that was once durable cannot be read, the log ends before the
+                watermark, or entries after the snapshot are missing.
             WalForeign: The watermark belongs to another log.
         """
         self._end_segment()
@@ -144,7 +144,7 @@ class Recovery:
         return self.prefix()
 
     def prefix(self) -> Recovered:
-        """Return the contents up to the first damage. This also works after `WalCorrupted`.
+        """Return the log's contents up to the first damage, even after `WalCorrupted` was raised.
 
         Raises:
             WalCorrupted: Entries between the snapshot and the first segment are missing.
@@ -181,7 +181,11 @@ class Recovery:
         raise self._corrupted(reason)
 
     def _is_in_order(self) -> bool:
-        """Return whether to read a record: there is no hole, or a new segment may fill it."""
+        """Return whether the next record should be parsed for replay.
+
+        The result is true if there is no hole. It is also true at the first record of a segment,
+        which may continue the log from the position of the hole.
+        """
         return self._hole is None or self._wants_segment_record
 
     def _open_hole(self) -> None:

@@ -37,7 +37,7 @@ class Replay:
             self._append(body.entries)
 
     def entries(self) -> Entries:
-        """Return the log.
+        """Return the log entries that result from the records applied so far.
 
         Raises:
             ValueError: There is a gap between the snapshot and the first entry.
@@ -53,7 +53,7 @@ class Replay:
 
     @property
     def _covered(self) -> int:
-        """Index up to which the snapshot covers the log; 0 without one."""
+        """Index up to which the snapshot covers the log; 0 if there is no snapshot."""
         return 0 if self.snapshot is None else self.snapshot.index
 
     def _install(self, snapshot: SnapshotMarker) -> None:
@@ -64,7 +64,7 @@ class Replay:
             self._truncate(log.first_index)
 
     def _truncate(self, index: int) -> None:
-        """Remove entries from an index on."""
+        """Remove the entry at `index` and all later entries."""
         log = self._log
         if log.last_index > log.base_index and log.last_index >= index:
             log.truncate(max(index, log.first_index))

@@ -41,7 +41,7 @@ class WalStorage:
     Attributes:
         recovered: The contents of the log when it was opened.
         stored: The state that the server starts from.
-        syncs: Number of syncs of `Persist`s, for statistics.
+        syncs: Number of segment syncs that `write` has performed for `Persist`s, for statistics.
 
     >>> from random import Random
     >>> from raft import Entries, HardState
@@ -131,7 +131,7 @@ class WalStorage:
     def close(self) -> None:
         """Make the last watermark durable, and reject further writes. A second call does nothing.
 
-        Every write that has returned is durable without this call.
+        Every completed `write` is durable even if `close` is never called.
         """
         was_open, self._is_closed = not self._is_closed, True
         if was_open and not self._has_failed:
@@ -140,7 +140,7 @@ class WalStorage:
     # --- opening
 
     def _sync_recovered(self) -> None:
-        """Sync the files that were read (rule 6)."""
+        """Sync the files that recovery read (rule 6 of `raft.wal`)."""
         disk = self._disk
         for name in (*map(segment_name, self.recovered.segments), *snapshot_names(disk.names())):
             disk.sync(name)
@@ -149,7 +149,7 @@ class WalStorage:
     # --- writing
 
     def _begin_segment(self) -> None:
-        """Begin a segment (rule 1)."""
+        """Create and sync a new segment (rule 1 of `raft.wal`)."""
         disk, writer = self._disk, self._writer
         data = writer.begin_segment()
         name = segment_name(writer.segment)
@@ -160,7 +160,7 @@ class WalStorage:
         self._replace_watermarks()
 
     def _replace_watermarks(self) -> None:
-        """Start a new watermark file, whose first watermark is durable (rule 5)."""
+        """Start a new watermark file, whose first watermark is durable (rule 5 of `raft.wal`)."""
         disk = self._disk
         if WATERMARK in disk.names():
             disk.delete(WATERMARK)
@@ -170,7 +170,7 @@ class WalStorage:
         self._watermarks = 1
 
     def _keep(self, data: SnapshotData) -> None:
-        """Make a snapshot's data durable (rule 4), in a new file."""
+        """Write a snapshot's data to a new file and make it durable (rule 4 of `raft.wal`)."""
         disk = self._disk
         name = snapshot_name(self._writer.last_number + 1)
         if name in self._obsolete:  # An unreferenced file that a crash left behind.
@@ -184,7 +184,7 @@ class WalStorage:
         self._snapshot = name
 
     def _clean(self) -> None:
-        """Delete segments and snapshots that are not needed any more (rules 4 and 7)."""
+        """Delete segments and snapshots that are no longer needed (rules 4 and 7 of `raft.wal`)."""
         disk = self._disk
         for segment in self._writer.release(trailing=self._trailing):
             disk.delete(segment_name(segment))

@@ -2,7 +2,8 @@
 
 This module manages the snapshot files of a directory. The log, which may be any storage, keeps only
 a reference to the current file. A file is durable before the log refers to it, and is deleted only
-after the log refers to a later snapshot; a crash therefore leaves at most unreferenced files.
+after the log refers to a later snapshot. A crash can therefore leave unreferenced files, but never
+a reference to a missing file.
 """
 
 from __future__ import annotations
@@ -31,11 +32,11 @@ _LOCAL: Final = "local"
 class SnapshotFiles:
     """The snapshot files in one directory.
 
-    `write` and `read` may run on the application's thread while a storage writes on another, if
-    `disk` supports concurrent use, as `shoal.disk.Directory` does.
+    `write` and `read` may run on the application's thread while a storage writes on another thread,
+    if `disk` supports concurrent use, as `shoal.disk.Directory` does.
 
     Args:
-        disk: A directory for the snapshots of one storage only.
+        disk: The directory for the snapshot files. No other storage may keep snapshots there.
     """
 
     def __init__(self, disk: Files) -> None:
@@ -89,7 +90,7 @@ class SnapshotFiles:
         """Yield the application's data of any snapshot, streamed or not, in chunks.
 
         The checksum is verified before the last chunk is yielded. Do not use the restored state
-        before then.
+        until all chunks have been read.
 
         Raises:
             WalDamaged: The file is missing, truncated or damaged.
@@ -109,7 +110,7 @@ class SnapshotFiles:
             yield chunk
 
     def read_chunk(self, request: SnapshotChunkRequested) -> bytes:
-        """Return the argument for `Raft.snapshot_chunk_read`; empty if the file was deleted."""
+        """Return the chunk for `Raft.snapshot_chunk_read`, or `b""` if the file was deleted."""
         return self._read(request.file, request.offset, request.size)
 
     def _read(self, file: SnapshotFile, offset: int, size: int) -> bytes:
@@ -142,7 +143,7 @@ class SnapshotFiles:
         return self._name(file.name)
 
     def delete_all_but(self, kept: Collection[str]) -> None:
-        """Delete the snapshot files that are not in `kept`, which holds results of `verify`."""
+        """Delete all snapshot files except `kept`, a collection of names that `verify` returned."""
         for name in self._disk.names():
             if name.startswith(self._prefix) and name.endswith(_SUFFIX) and name not in kept:
                 self._disk.delete(name)
@@ -184,7 +185,9 @@ class LogStorage(Protocol):
 
 
 class StreamingStorage:
-    """Adds streamed snapshots to any storage. Start the server from `stored` to enable them.
+    """Adds streamed snapshots to any storage.
+
+    To enable streamed snapshots, pass this object's `stored` attribute to the server.
 
     Args:
         log: The storage for everything except snapshot data, such as a `WalStorage`; it needs

@@ -1,9 +1,10 @@
 """The watermark: a record, outside the segments, of how far the log is durable.
 
-A segment that was truncated, deleted or replaced by an older copy looks exactly like one whose last
-write was torn by a crash. Only a second file can distinguish the two. After each sync of the log,
-the driver appends a watermark to the second file, without syncing that file. A watermark never
-claims more than was durable, so a lost or outdated watermark never causes a false alarm.
+A segment that was truncated, deleted or replaced by an older copy looks exactly like a segment
+whose last write was torn by a crash. Only a second file can distinguish the two cases. After each
+sync of the log, the driver appends a watermark to the second file, without syncing that file. A
+watermark covers only records that were durable, so a lost or outdated watermark never makes an
+intact log appear damaged.
 """
 
 from __future__ import annotations
@@ -22,13 +23,14 @@ WATERMARK_BYTES: Final = _FIELDS.size + _CHECKSUM_BYTES
 
 @frozen
 class Watermark:
-    """A lower bound on what the log contains.
+    """The number of the last record that is known to be durable, with details of its log.
 
     Attributes:
         log_id: The random ID of the log.
         segment: The segment that contains record `number`.
         number: All records up to this number were durable.
-        voters: Number of voters in the last configuration that was written, or 0 without one.
+        voters: Number of voters in the last configuration that was written, or 0 if no
+            configuration was written.
     """
 
     log_id: bytes

@@ -36,7 +36,7 @@ class WalWriter:
     """Turns `Persist`s into bytes to append.
 
     Args:
-        recovered: The result of `Recovery.finish`, which a new log also needs.
+        recovered: The result of `Recovery.finish`. This argument is required even for a new log.
         log_id: 16 random bytes for a new log; an existing log keeps its ID.
         segment_bytes: Size at which `is_full` becomes true.
 
@@ -46,7 +46,7 @@ class WalWriter:
     Attributes:
         segment: Number of the segment to append to; 0 before the first `begin_segment`.
         last_number: Number of the last record.
-        durable: Number up to which all records are durable.
+        durable: The record number up to which all records are durable.
     """
 
     def __init__(
@@ -91,7 +91,7 @@ class WalWriter:
         return self._position >= self._segment_bytes
 
     def begin_segment(self) -> bytes:
-        """Return the first bytes of a new file; `segment` is its number from now on."""
+        """Return the first bytes of a new segment file, and set `segment` to its number."""
         self.segment = max(self._segments, default=0) + 1
         self._segments[self.segment] = 0
         self._seed = segment_seed(self._log_id, self.segment)
@@ -107,11 +107,11 @@ class WalWriter:
         Args:
             persist: The next `Persist` of the server, in order.
             marker: The marker of the `Persist`'s snapshot, if the checksum is already known. If
-                None, this call computes the checksum over all of the data.
+                None, this call computes the checksum of the snapshot's data.
 
         Raises:
-            ValueError: No segment was begun, the segment was not reported as durable (rule 1), or
-                an entry is too large.
+            ValueError: No segment was begun, the segment's header was not reported as durable (rule
+                1 of `raft.wal`), or an entry is too large.
         """
         self._check_begun()
         if persist.snapshot is not None and marker is None:
@@ -143,25 +143,25 @@ class WalWriter:
         """Return a record that contains only the number up to which all records are durable.
 
         Raises:
-            ValueError: As for `append`.
+            ValueError: No segment was begun, or the segment's header is not yet durable.
         """
         self._check_begun()
         return self._record(RecordKind.MARK, b"")
 
     def watermark(self) -> bytes:
-        """Return the bytes to append to the watermark file after `synced` (rule 5).
+        """Return the bytes to append to the watermark file after `synced` (`raft.wal` rule 5).
 
         Raises:
-            ValueError: As for `append`.
+            ValueError: No segment was begun, or the segment's header is not yet durable.
         """
         self._check_begun()
         return encode_watermark(self._log_id, self.segment, self.durable, self._voters)
 
     def synced(self, number: int) -> None:
-        """Record that all records up to a number are durable.
+        """Mark all records up to and including record `number` as durable.
 
         Raises:
-            ValueError: There is no such record yet.
+            ValueError: `number` is above `last_number`.
         """
         if number > self.last_number:
             raise ValueError(f"record {number} has not been written yet")
@@ -173,12 +173,13 @@ class WalWriter:
         """Return the segments that are no longer needed, oldest first, and stop tracking them.
 
         Args:
-            trailing: Number of entries covered by the last durable snapshot to keep for slow
-                followers.
+            trailing: Number of entries to keep for slow followers, although the last durable
+                snapshot covers them.
 
         Returns:
-            The segments without any entry that must be kept. The current segment is never returned,
-            and no segment is returned until the current segment is durable.
+            The numbers of the segments that contain no entry that must be kept. The current segment
+            is never returned, and no segment is returned until the current segment's header is
+            durable.
         """
         if len(self._segments) == 1 or not self.segment or self.durable < self._header_number:
             return ()
@@ -194,7 +195,7 @@ class WalWriter:
         return released
 
     def _record_voters(self, snapshot: SnapshotMarker | None, entries: Entries) -> None:
-        """Record the size of the latest configuration in a snapshot and in entries."""
+        """Record the number of voters of the latest configuration in `snapshot` or `entries`."""
         if snapshot is not None and snapshot.configuration_index >= self._configuration_index:
             self._configuration_index = snapshot.configuration_index
             self._voters = len(snapshot.configuration.voters)
@@ -203,14 +204,14 @@ class WalWriter:
                 self._configuration_index, self._voters = index, len(configuration.voters)
 
     def _check_begun(self) -> None:
-        """Raise unless a segment was begun and is durable."""
+        """Raise `ValueError` unless a segment was begun and its header is durable."""
         if not self.segment:
             raise ValueError("begin a segment first")
         if self.durable < self._header_number:
             raise ValueError("sync the new segment and call `synced` before appending to it")
 
     def _record(self, kind: RecordKind, body: bytes) -> bytes:
-        """Return the next record."""
+        """Encode `body` as the next record, and advance the record number and file position."""
         number = self.last_number + 1
         record = encode_record(kind, body, number, self.durable, self._seed + self._position)
         self.last_number = number
