@@ -55,7 +55,7 @@ def _group(support: Support, note: str, entries: str) -> Iterator[Setting]:
 
 
 _WORKS: Final = {
-    "as in etcd": """
+    "these settings have the same meaning and defaults as in etcd": """
         name=default data-dir config-file
         listen-client-urls=http://localhost:2379 advertise-client-urls=http://localhost:2379
         listen-client-http-urls listen-metrics-urls
@@ -68,30 +68,42 @@ _WORKS: Final = {
         peer-cert-file peer-key-file peer-trusted-ca-file
         auth-token-ttl=300 bcrypt-cost=10 log-level=info
         """,
-    "one URL, over TCP": "listen-peer-urls=http://localhost:2380",
-    "at most 60 MiB": "max-request-bytes=1572864",
-    "the default is 10,000": "max-concurrent-streams=10000",
-    "enforced only if set": "grpc-keepalive-min-time=0s",
-    "checks `member remove`; a new member never counts toward the quorum before it has caught up": (
-        "strict-reconfig-check?=true"
-    ),
-    "for clients; servers always use TLS 1.3 with each other": (
+    (
+        "the server accepts only one URL, which must not be a Unix socket"
+    ): "listen-peer-urls=http://localhost:2380",
+    "a value above 60 MiB is reduced to 60 MiB": "max-request-bytes=1572864",
+    "the default is 10,000 streams per connection": "max-concurrent-streams=10000",
+    (
+        "the minimum time between a client's pings is enforced only if you set this flag"
+    ): "grpc-keepalive-min-time=0s",
+    (
+        "the server rejects a `member remove` that would leave no quorum; `member add` needs no "
+        "check, because a new member votes only after it has caught up"
+    ): "strict-reconfig-check?=true",
+    "these settings apply only to client connections; TLS between servers is always version 1.3": (
         "cipher-suites tls-min-version=TLS1.2 tls-max-version"
     ),
-    "`jwt` takes `sign-method`, `priv-key`, `pub-key` and `ttl`;"
-    " `jwt` without `priv-key` is refused": "auth-token=simple",
-    "the servers compare a checksum of all keys at this interval, and a mismatch raises the alarm "
-    "CORRUPT": "corrupt-check-time=0s compact-hash-check-enabled?=false compact-hash-check-time=1m",
-    "each gate counts as the 3.5 flag that it replaces": "feature-gates",
+    (
+        "the token type `jwt` takes the options `sign-method`, `priv-key`, `pub-key` and `ttl`; "
+        "the server does not start if `priv-key` is missing"
+    ): "auth-token=simple",
+    (
+        "the servers compare a checksum of all keys at the shorter of the enabled intervals, and "
+        "a mismatch raises the alarm CORRUPT"
+    ): "corrupt-check-time=0s compact-hash-check-enabled?=false compact-hash-check-time=1m",
+    (
+        "each feature gate of etcd 3.6 is treated like the etcd 3.5 flag that the gate replaces"
+    ): "feature-gates",
 }
 
 _NO_EFFECT: Final = {
     "each cluster generates a random ID and rejects the servers of other clusters": (
         "initial-cluster-token"
     ),
-    "the log is in the data directory, and only the files needed for recovery are kept": (
-        "wal-dir max-snapshots max-wals snapshot-catchup-entries"
-    ),
+    (
+        "the Raft log is always in the data directory, and the server keeps only the files needed "
+        "for recovery"
+    ): "wal-dir max-snapshots max-wals snapshot-catchup-entries",
     "there is no bbolt database; the keys are in memory": """
         backend-bbolt-freelist-type backend-batch-interval backend-batch-limit memory-mlock?
         compaction-batch-limit compaction-sleep-interval bootstrap-defrag-threshold-megabytes
@@ -103,15 +115,18 @@ _NO_EFFECT: Final = {
     "lease deadlines are always replicated": (
         "enable-lease-checkpoint? enable-lease-checkpoint-persist?"
     ),
-    "the log is always synced": "unsafe-no-fsync?",
-    "elections always use pre-vote and fixed timers": "pre-vote? initial-election-tick-advance?",
+    "the server always syncs the Raft log to disk": "unsafe-no-fsync?",
+    (
+        "elections always use pre-vote, and their timing at startup cannot be changed"
+    ): "pre-vote? initial-election-tick-advance?",
     "connections between servers have fixed timeouts": "raft-read-timeout raft-write-timeout",
     "listeners always have SO_REUSEADDR, and never share a port": (
         "socket-reuse-port? socket-reuse-address?"
     ),
-    "with https, peers always need a certificate of the CA; its names are not checked": (
-        "peer-client-cert-auth? peer-skip-client-san-verification?"
-    ),
+    (
+        "with https peer URLs, every peer must present a certificate signed by the trusted CA; "
+        "the host names in the certificate are not checked"
+    ): "peer-client-cert-auth? peer-skip-client-san-verification?",
     "the server never connects to its own client port": "client-cert-file client-key-file",
     "the server generates no certificates": "self-signed-cert-validity",
     "the version 2 API is not served": """
@@ -124,12 +139,12 @@ _NO_EFFECT: Final = {
         discovery-insecure-skip-tls-verify? discovery-cert discovery-key discovery-cacert
         discovery-user discovery-password
         """,
-    "servers are never downgraded": "downgrade-check-time",
-    "the log is printed as text, without warnings about slow requests": """
+    "the server does not support downgrades": "downgrade-check-time",
+    "log messages are always printed as plain text, and slow requests are not logged": """
         logger log-outputs log-format enable-log-rotation? log-rotation-config-json debug?
         log-package-levels warning-apply-duration warning-unary-request-duration
         """,
-    "there is one set of metrics, and no profiler or tracing": """
+    "the server always exports the same metrics, and has no profiler or tracing": """
         metrics enable-pprof? enable-distributed-tracing? distributed-tracing-address
         distributed-tracing-service-name distributed-tracing-instance-id
         distributed-tracing-sampling-rate
@@ -137,17 +152,22 @@ _NO_EFFECT: Final = {
 }
 
 _REFUSED: Final = {
-    "list the servers in --initial-cluster": (
+    "list the servers in --initial-cluster instead": (
         "discovery discovery-srv discovery-srv-name discovery-token discovery-endpoints"
     ),
-    "run `shoal store recover` on the data directory of one server": "force-new-cluster?",
-    "supply certificate files": "auto-tls? peer-auto-tls?",
-    "use a CA that signs only the certificates to be accepted": """
+    "run `shoal store recover` on the data directory of one server instead": "force-new-cluster?",
+    "the server generates no certificates, so supply certificate files": "auto-tls? peer-auto-tls?",
+    (
+        "to restrict access, use a CA that signs only the certificates that the server should "
+        "accept"
+    ): """
         client-cert-allowed-hostname client-cert-allowed-cn peer-cert-allowed-cn
         peer-cert-allowed-hostname peer-crl-file
         """,
-    "use one peer certificate for both directions": "peer-client-cert-file peer-client-key-file",
-    "use etcd's own `grpc-proxy` or `gateway`": "proxy gateway",
+    (
+        "the server uses --peer-cert-file for both incoming and outgoing peer connections"
+    ): "peer-client-cert-file peer-client-key-file",
+    "run the `grpc-proxy` or `gateway` command of the etcd binary instead": "proxy gateway",
 }
 
 #: All settings by name.

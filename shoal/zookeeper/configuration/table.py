@@ -39,67 +39,126 @@ class Setting(NamedTuple):
 OFF: Final = frozenset({"", "false", "0", "-1"})
 
 _SUPPORTED: Final = {
-    "dataDir": "The data directory. A relative path starts at the working directory.",
-    "dataLogDir": "Read by `import` only. The server keeps its log in `dataDir`.",
+    "dataDir": "The data directory. A relative path is resolved against the working directory.",
+    "dataLogDir": (
+        "Only `shoal zookeeper import` reads this directory. The server writes its own log to "
+        "`dataDir`."
+    ),
     "datadir.autocreate": "With `false`, the server does not start if `dataDir` is missing.",
     "db.autocreate": (
-        "With `false`, an empty server bootstraps only if `dataDir` has a file named `initialize`."
+        "With `false`, a server without data bootstraps an ensemble only if `dataDir` contains a "
+        "file named `initialize`."
     ),
-    "clientPort clientPortAddress": "The plaintext port. The default address is all of the host's.",
-    "secureClientPort secureClientPortAddress": "The TLS port.",
-    "server.*": "The servers, their roles and their client ports.",
-    "dynamicConfigFile": "A file with the `server.N` lines, read at the start.",
-    "standaloneEnabled": "Unless it is `false`, a server with one `server.N` line is standalone.",
-    "quorumListenOnAllIPs": "Listen for other servers on all addresses.",
-    "tickTime minSessionTimeout maxSessionTimeout": "The range of session timeouts.",
-    "maxClientCnxns maxCnxns": "The maximum number of connections per client address and per port.",
+    "clientPort clientPortAddress": (
+        "The port and address for client connections without TLS. By default, the server listens "
+        "on all IPv4 addresses of the host."
+    ),
+    "secureClientPort secureClientPortAddress": (
+        "The port and address for client connections with TLS."
+    ),
+    "server.*": (
+        "Each line defines one server of the ensemble: its address, its role and, optionally, its "
+        "client port."
+    ),
+    "dynamicConfigFile": (
+        "The path of a file that contains the `server.N` lines. The server reads the file only at "
+        "startup."
+    ),
+    "standaloneEnabled": (
+        "Unless this setting is `false`, a server whose configuration has only one `server.N` "
+        "line runs in standalone mode."
+    ),
+    "quorumListenOnAllIPs": (
+        "With `true`, the server listens for other servers on all addresses of its host."
+    ),
+    "tickTime minSessionTimeout maxSessionTimeout": (
+        "The minimum and maximum session timeouts are 2 and 20 times `tickTime`, unless you set "
+        "them explicitly. All values are in milliseconds."
+    ),
+    "maxClientCnxns maxCnxns": (
+        "`maxClientCnxns` limits the connections from one client address, and `maxCnxns` limits "
+        "the connections to one client port."
+    ),
     "globalOutstandingLimit": (
-        "Above this number of queued requests, the server stops reading from busy connections."
+        "While more than this number of requests are queued, the server stops reading from "
+        "connections that have pending requests."
     ),
-    "jute.maxbuffer": "The maximum size of a request. Values above 56 MiB count as 56 MiB.",
-    "clientTcpKeepAlive": "TCP keepalive on client connections.",
+    "jute.maxbuffer": (
+        "The maximum size of a request, in bytes. A value above 56 MiB is reduced to 56 MiB."
+    ),
+    "clientTcpKeepAlive": "With `true`, client connections use TCP keepalive.",
     "snapCount": "The minimum number of log entries between two snapshots.",
-    "extendedTypesEnabled": "TTL nodes. Unlike in ZooKeeper, the default is `true`.",
-    "znode.container.checkIntervalMs znode.container.maxPerMinute": (
-        "How often, and how many, empty containers and expired TTL nodes are deleted."
+    "extendedTypesEnabled": (
+        "With `true`, clients can create TTL nodes. Unlike in ZooKeeper, the default is `true`."
     ),
-    "enforceQuota": "Reject writes that exceed a hard quota.",
+    "znode.container.checkIntervalMs znode.container.maxPerMinute": (
+        "The interval between checks for empty containers and expired TTL nodes, and the maximum "
+        "number of such nodes that are deleted per minute."
+    ),
+    "enforceQuota": "With `true`, the server rejects writes that exceed a hard quota.",
     "4lw.commands.whitelist": "The allowed four-letter commands; `srvr` is always allowed.",
     "skipACL": "With `yes`, this server checks no ACLs.",
     "DigestAuthenticationProvider.superDigest X509AuthenticationProvider.superUser": (
-        "The super user, who passes every ACL check."
+        "The `digest` identity and the `x509` identity of the super user, which passes every ACL "
+        "check."
     ),
     "DigestAuthenticationProvider.enabled DigestAuthenticationProvider.digestAlg": (
-        "The `digest` scheme and its hash algorithm."
+        "These settings enable the `digest` authentication scheme and select its hash algorithm."
     ),
     "authProvider.* ssl.authProvider": (
-        "ZooKeeper's X509, digest, IP and ensemble providers. SASL and other classes are rejected."
+        "The server accepts ZooKeeper's X509, digest, IP and ensemble authentication providers. "
+        "It refuses to start with any other provider, including SASL."
     ),
-    "enforce.auth.enabled enforce.auth.schemes": "Close clients that have not authenticated.",
-    "ensembleAuthName": "Close clients that name another ensemble.",
-    "audit.enable": "Log every write request with its client and its result.",
+    "enforce.auth.enabled enforce.auth.schemes": (
+        "If enforcement is enabled, the server disconnects a client that sends a request before "
+        "authenticating with one of the listed schemes."
+    ),
+    "ensembleAuthName": (
+        "The server disconnects a client that requests an ensemble name that is not in this list."
+    ),
+    "audit.enable": (
+        "With `true`, the server logs every write request with its client and its result."
+    ),
     "ssl.keyStore.location ssl.keyStore.password ssl.keyStore.passwordPath": (
-        "The certificate and key of the TLS port, as PEM, PKCS12 or JKS."
+        "The key store that contains the certificate and private key for `secureClientPort`, in "
+        "PEM, PKCS12 or JKS format."
     ),
     "ssl.trustStore.location ssl.trustStore.password ssl.trustStore.passwordPath": (
-        "The certificate authorities for client certificates."
+        "The trust store that contains the certificate authorities for verifying client "
+        "certificates."
     ),
-    "ssl.clientAuth": "`need`, `want` or `none`.",
-    "ssl.protocol ssl.enabledProtocols ssl.ciphersuites": "What clients may negotiate.",
-    "client.certReload": "Use a changed key store or trust store for new connections.",
-    "sslQuorum": "Replicate the log over TLS 1.3, with certificates on both sides.",
+    "ssl.clientAuth": (
+        "A client certificate is required (`need`), optional (`want`) or not requested (`none`)."
+    ),
+    "ssl.protocol ssl.enabledProtocols ssl.ciphersuites": (
+        "The TLS versions and cipher suites that clients may negotiate."
+    ),
+    "client.certReload": (
+        "With `true`, new connections use a changed key store or trust store without a restart of "
+        "the server."
+    ),
+    "sslQuorum": (
+        "With `true`, servers replicate the log over TLS 1.3, and both sides of a connection must "
+        "present a certificate."
+    ),
     "ssl.quorum.keyStore.location ssl.quorum.keyStore.password ssl.quorum.keyStore.passwordPath": (
-        "The certificate and key for `sslQuorum`."
+        "The key store that contains the certificate and private key for connections between "
+        "servers (`sslQuorum`)."
     ),
     (
         "ssl.quorum.trustStore.location ssl.quorum.trustStore.password "
         "ssl.quorum.trustStore.passwordPath"
-    ): "The certificate authorities for `sslQuorum`.",
+    ): (
+        "The trust store that contains the certificate authorities for verifying other servers "
+        "(`sslQuorum`)."
+    ),
     "admin.enableServer admin.serverAddress admin.serverPort admin.commandURL": (
-        "The admin server. It is off unless `admin.enableServer` or `admin.serverPort` is set."
+        "These settings configure the HTTP admin server. It runs only if `admin.enableServer` is "
+        "`true`, or if that setting is absent and `admin.serverPort` is set."
     ),
     "metricsProvider.className metricsProvider.httpHost metricsProvider.httpPort": (
-        "The Prometheus endpoint."
+        "If the class is `PrometheusMetricsProvider`, the server exports Prometheus metrics on "
+        "this host and port."
     ),
 }
 
@@ -111,12 +170,15 @@ _NO_EFFECT: Final = {
         "maxConcurrentDiffSyncs learner.* follower.* observer.* observerMaster* "
         "forward_learner_requests_to_commit_processor_disabled forceSnapshotSync "
         "snapshotSizeFactor commitLog* quorum.cnxn.threads.size messageTracker.*"
-    ): "These tune ZooKeeper's replication protocol; this server uses Raft.",
+    ): "These settings tune ZooKeeper's replication protocol, but this server uses Raft.",
     (
         "preAllocSize snapSizeLimitInKb txnLogSizeLimitInKb autopurge.* snapshot.* digest.enabled "
         "serializeLastProcessedZxid.enabled closeSessionTxn.enabled emulate353TTLNodes flushDelay "
         "maxWriteQueuePollTime maxBatchSize fsync.warningthresholdms jute.maxbuffer.extrasize"
-    ): "These concern ZooKeeper's files; this server compacts and checksums its log automatically.",
+    ): (
+        "These settings apply to ZooKeeper's log and snapshot files. This server has its own log "
+        "format, which it compacts and checksums automatically."
+    ),
     "forceSync syncEnabled": "Every server always syncs its log to disk.",
     (
         "serverCnxnFactory nio.* commitProcessor.* maxResponseCacheSize "
@@ -126,47 +188,63 @@ _NO_EFFECT: Final = {
         "netty.server.earlyDropSecureConnectionHandshakes clientPortListenBacklog "
         "enableEagerACLCheck localSessionsEnabled localSessionsUpgradingEnabled jvm.pause.* "
         "pathStats.* audit.impl.class fips-mode"
-    ): "These tune ZooKeeper's Java implementation.",
+    ): "These settings tune ZooKeeper's Java implementation.",
     (
         "connectionTokenFill* connectionFreezeTime connectionDrop* connectionDecreaseRatio "
         "connection_throttle_* requestThrottleStallTime requestThrottleDropStale requestStale* "
         "request_throttle_stall_time request_throttle_drop_stale request_stale_* "
         "request_throttler.shutdownTimeout largeRequestMaxBytes"
-    ): "These tune a throttle that has to be off.",
+    ): "These settings tune connection and request throttling, which this server does not support.",
     (
         "kerberos.* jaasLoginRenew superUser superUser.* allowSaslFailedClients sasl.* kinit "
         "letAnySaslUserDoX requireKerberosConfig security.auth_to_local "
         "SASLAuthenticationProvider.superPassword "
         "quorum.auth.kerberos.servicePrincipal quorum.auth.*.saslLoginContext"
-    ): "These tune SASL, which has to be off.",
-    "peerType": "As in ZooKeeper, the `server.N` line decides the role.",
+    ): "These settings configure SASL, which this server does not support.",
+    "peerType": (
+        "As in ZooKeeper, the `server.N` line determines whether a server is a participant or an "
+        "observer."
+    ),
     "reconfigEnabled": "`reconfig` requests are rejected; edit the `server.N` lines instead.",
-    "readonlymode.enabled": "A server without a quorum closes its clients' connections.",
+    "readonlymode.enabled": (
+        "Read-only mode is not supported. A server without a quorum closes its clients' "
+        "connections."
+    ),
     "multiAddress.*": "Only the first address of a `server.N` line is used.",
     "portUnification client.portUnification admin.portUnification": (
         "A port accepts either TLS or plaintext, never both."
     ),
     "ssl.keyStore.type ssl.trustStore.type ssl.quorum.keyStore.type ssl.quorum.trustStore.type": (
-        "The format is detected from the file's content."
+        "The server detects the format of a key store or trust store from the file's content."
     ),
     (
         "ssl.quorum.protocol ssl.quorum.enabledProtocols ssl.quorum.clientAuth "
         "sslQuorumReloadCertFiles"
-    ): "Servers always use TLS 1.3, require certificates, and reload unencrypted PEM files.",
+    ): (
+        "With `sslQuorum`, servers always use TLS 1.3 and require a certificate from each other. "
+        "Changed certificate files are reloaded only if they are unencrypted PEM files."
+    ),
     "ssl.*handshakeDetectionTimeoutMillis ssl.*sslProvider": (
-        "These tune Java's TLS implementation."
+        "These settings tune Java's TLS implementation."
     ),
     (
         "admin.idleTimeout admin.httpVersion admin.snapshot.enabled admin.restore.enabled "
         "admin.rateLimiterIntervalInMS IPAuthenticationProvider.*"
-    ): "The admin server only has commands that read.",
-    "clientCnxnSocket client.secure request.timeout": "These are settings of the Java client.",
-    "ssl.*allowReverseDnsLookup": "Host names are never looked up.",
-    "adminPort": "ZooKeeper ignores this name, too; use `admin.serverPort`.",
+    ): "The admin server has only read-only commands, and does not use these settings.",
+    "clientCnxnSocket client.secure request.timeout": (
+        "These settings apply to the Java client, not to a server."
+    ),
+    "ssl.*allowReverseDnsLookup": (
+        "The server never performs a reverse DNS lookup to verify a certificate."
+    ),
+    "adminPort": "ZooKeeper also ignores this setting. Use `admin.serverPort` instead.",
     (
         "metricsProvider.exportJvmInfo metricsProvider.numWorkerThreads "
         "metricsProvider.maxQueueSize metricsProvider.workerShutdownTimeoutMs"
-    ): "These tune ZooKeeper's Prometheus exporter.",
+    ): (
+        "These settings tune ZooKeeper's Java exporter for Prometheus, which this server does not "
+        "use."
+    ),
 }
 
 _REJECTED: Final = {
@@ -178,9 +256,16 @@ _REJECTED: Final = {
     (
         "ssl.hostnameVerification ssl.clientHostnameVerification ssl.quorum.hostnameVerification "
         "ssl.quorum.clientHostnameVerification"
-    ): "Any certificate from a trusted authority is accepted, whatever host it names.",
-    "ssl.quorum.ciphersuites": "Servers use all TLS 1.3 cipher suites with each other.",
-    "ssl.context.supplier.class ssl.quorum.context.supplier.class": "There is no Java runtime.",
+    ): (
+        "The server does not verify host names. It accepts any certificate from a trusted "
+        "certificate authority."
+    ),
+    "ssl.quorum.ciphersuites": (
+        "Connections between servers always allow all TLS 1.3 cipher suites."
+    ),
+    "ssl.context.supplier.class ssl.quorum.context.supplier.class": (
+        "The server cannot load Java classes."
+    ),
     "admin.forceHttps admin.needClientAuth metricsProvider.ssl.* metricsProvider.httpsPort": (
         "The admin server and the metrics endpoint have no TLS."
     ),
@@ -189,8 +274,13 @@ _REJECTED: Final = {
         "connectionMaxTokens connection_throttle_tokens requestThrottleLimit "
         "request_throttle_max_requests throttledOpWaitTime throttled_op_wait_time "
         "largeRequestThreshold outstandingHandshake.limit netty.server.outstandingHandshake.limit"
-    ): "This throttle is not supported; use `maxCnxns` and `globalOutstandingLimit`.",
-    "znode.container.maxNeverUsedIntervalMs": "A container that never had a child is not deleted.",
+    ): (
+        "Connection and request throttling is not supported. Use `maxCnxns` and "
+        "`globalOutstandingLimit` instead."
+    ),
+    "znode.container.maxNeverUsedIntervalMs": (
+        "The server never deletes a container node that has never had a child."
+    ),
 }
 
 SETTINGS: Final = tuple(
