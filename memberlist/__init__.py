@@ -4,25 +4,25 @@ Every Shoal state machine follows this contract:
 
 1. *Inputs* change state, take `now` as their last positional argument and return None or a
    handle. *Queries* are pure. `poll` pops one output.
-2. After every input, or a batch of them, call `poll` until it returns None. Polling late delays
+2. After every input, or a batch of inputs, call `poll` until it returns None. Polling late delays
    outputs but never loses them.
 3. Then sleep until `next_timeout` and call `handle_timeout`: an early call does nothing, and a late
    call fires each timer once.
 4. `now` is in seconds on any monotonic clock; if `now` decreases, the highest earlier value is used
    instead.
 5. The same arguments, seed and inputs give the same outputs, byte for byte.
-6. Effects (`SendDatagram`, `OpenStream`, `SendStream`, `CloseStream`; or only `SendMessage` for a
-   member without an address) are for the driver and may fail; everything
-   else is an event for the application.
+6. The driver executes the *effects*, which may fail: `SendDatagram`, `OpenStream`, `SendStream` and
+   `CloseStream`, or only `SendMessage` for a member without an address. Every other output is an
+   *event* for the application.
 7. Input from a peer never raises: it is either processed, or dropped with an event and a counter.
 8. An invalid call raises before any state has changed.
 9. Every queue has a named limit in `Config`.
 10. After `MemberlistLeft` inputs are ignored until `rejoin`.
 
-The state machine has a single owner and delivers no outputs by callback. Any input is allowed at
-any time, even while an output is being handled.
+The state machine is not thread-safe, and delivers no outputs by callback. The caller may pass any
+input at any time, even while handling an output.
 
-Two members join each other, with their packets delivered by hand:
+In this example, member `b` joins member `a` on a simulated network:
 
 >>> import random
 >>> from memberlist.testing import Cluster

@@ -1,6 +1,7 @@
-"""Local admission rules for members: versions, sizes, addresses, count, application filter.
+"""Local rules that decide whether a member's record is accepted into the member table.
 
-The rules are stateless, and independent of incarnations and member states.
+The rules check the record's versions, sizes and address, the number of members, and the
+application's filter. They are stateless, and independent of incarnations and member states.
 """
 
 from __future__ import annotations
@@ -27,8 +28,8 @@ class Admission:
 
         Args:
             config: The member's configuration.
-            table: The members.
-            fits_probe: Whether a ping that names a member fits a packet.
+            table: The member table.
+            fits_probe: Returns whether a ping to the member with the given name fits in a packet.
             accept: The application's filter; False rejects a member.
         """
         self._members_max = config.members_max

@@ -62,7 +62,7 @@ def check_seed(seed: Address) -> Address:
 
 
 def check_peer(peer: str | Address) -> Address:
-    """Return the address of a member on a message transport, given its name or that address."""
+    """Return the address `(name, 0)` of a peer, given either its name or that address."""
     match peer:
         case str(name) | [str(name), 0]:
             return check_name(name), 0
@@ -70,7 +70,7 @@ def check_peer(peer: str | Address) -> Address:
 
 
 def check_seeds(seeds: Sequence[Any], check: Callable[[Any], Address]) -> list[Address]:
-    """Return the addresses of a join; there must be at least one."""
+    """Return the seeds of a join, each validated by `check`; reject an empty list."""
     if isinstance(seeds, str) or not isinstance(seeds, Iterable):
         raise TypeError(f"seeds must be a list of addresses (host, port) or names, not {seeds!r}")
     seeds = list(seeds)
@@ -82,7 +82,7 @@ def check_seeds(seeds: Sequence[Any], check: Callable[[Any], Address]) -> list[A
 
 
 def check_names(names: Sequence[str], seeds: Sequence[Address]) -> list[str]:
-    """Return the expected member names for some seeds: either no names, or one per seed."""
+    """Return the member names that are expected at `seeds`: either none, or one per seed."""
     if isinstance(names, str) or not isinstance(names, Iterable):
         raise TypeError(f"names must be a list of names, not {names!r}")
     names = [check_name(name) for name in names]
@@ -112,7 +112,8 @@ def check_random(rng: Random) -> None:
 def check_address(address: Address) -> Address:
     """Return the advertised address, in the canonical form that peers send.
 
-    The same IP in another notation would look like a second member with this member's name.
+    If the IP were stored in another notation, this member's own record from a peer would appear to
+    be a name conflict.
 
     >>> check_address(("2001:DB8::0001", 7946)), check_address(("::ffff:10.0.0.1", 7946))
     (('2001:db8::1', 7946), ('10.0.0.1', 7946))
@@ -168,7 +169,7 @@ def check_known(node: Node) -> Node:
 
 
 def check_transport(own: Node, config: Config, known: Sequence[Node]) -> None:
-    """Reject arguments that belong to the other kind of transport."""
+    """Reject arguments that mix IP-based and name-based transports."""
     if not own.ip and config.allowed_networks is not None:
         raise ValueError("allowed_networks needs IP addresses: use accept= to filter names")
     # `Roster` ensures that all known members are on the same kind of transport.

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 
 class Awareness:
-    """A saturating score: 0 is healthy, `limit` - 1 is the worst.
+    """The local health score, from 0 (healthy) to `limit` - 1 (the least healthy).
 
     >>> health = Awareness(limit=8)
     >>> health.apply(+3), health.apply(-1), health.scale(1.0)
@@ -22,7 +22,7 @@ class Awareness:
         self.score = 0
 
     def apply(self, delta: int) -> int:
-        """Add `delta` within the bounds and return the new score."""
+        """Add `delta` to the score, clamp the score to its range, and return the new score."""
         self.score = min(max(self.score + delta, 0), self.limit - 1)
         return self.score
 

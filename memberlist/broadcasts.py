@@ -63,7 +63,7 @@ class _Tier:
         self.sizes: list[int] = []
 
     def push_all(self, size: int, chunk: list[Broadcast]) -> None:
-        """Stack broadcasts of one size, the newest last."""
+        """Push broadcasts of one size onto that size's stack; `chunk` has the newest last."""
         bucket = self.buckets.get(size)
         if bucket is None:
             insort(self.sizes, size)
@@ -76,10 +76,10 @@ class _Tier:
 
 
 class BroadcastQueue:
-    """Orders broadcasts least-sent first, then largest that fits, then newest.
+    """Orders broadcasts by fewest transmissions, then by largest size that fits, then newest.
 
-    Deviation: the newest broadcast of a tier is the one that entered the tier last, so a stack
-    keeps the order at no cost. memberlist compares sequence numbers, and loses a message when the
+    Deviation: here, "newest" means the broadcast that entered its tier last, so a stack keeps the
+    order at no cost. Go's memberlist compares sequence numbers, and loses a message when the
     numbering restarts.
 
     >>> queue = BroadcastQueue()
@@ -143,7 +143,7 @@ class BroadcastQueue:
         Args:
             room: The available bytes. Each message costs its size plus 2 for its length entry.
             parts: The maximum number of messages to return.
-            limit: The number of transmissions after which a message is finished.
+            limit: The number of transmissions after which a message is removed from the queue.
             times: The number of transmissions to count for each returned message.
 
         Returns:
@@ -255,7 +255,7 @@ class BroadcastQueue:
 
 
 class OrderedQueue:
-    """Orders the application's broadcasts least-sent first, then oldest first.
+    """Orders the application's broadcasts by fewest transmissions, then oldest first.
 
     Deviation: memberlist sends the newest first. That suits membership updates, but the first
     messages of a burst then arrive last, when receivers such as Serf reject them as too old.
@@ -300,7 +300,10 @@ class OrderedQueue:
     def take(
         self, *, room: int, parts: int, limit: int, times: int = 1
     ) -> tuple[list[bytes], list[Broadcast]]:
-        """Return the messages for one packet, and the finished broadcasts; see `BroadcastQueue`."""
+        """Return the messages for one packet, and the broadcasts that have reached `limit`.
+
+        The arguments are the same as for `BroadcastQueue.take`.
+        """
         taken: list[Broadcast] = []
         for tier in self._tiers:
             skipped = 0

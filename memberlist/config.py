@@ -71,44 +71,54 @@ class Config:
     Use a preset and override single fields: `Config.lan(probe_interval=2.0, probe_timeout=0.8)`.
 
     Attributes:
-        probe_interval: The protocol period T' of SWIM, in which one member is probed.
+        probe_interval: Interval between probes (the protocol period T' in SWIM). One member is
+            probed in each period.
         probe_timeout: Time to wait for a direct ack before sending indirect pings through other
-            members (helpers). At most half of `probe_interval`, so that indirect acks can arrive
-            within the period, unless `slow_helpers` is set; always less than `probe_interval`.
-        slow_helpers: Whether a longer `probe_timeout` is accepted. Only fast helpers can then
-            prevent the suspicion of a member whose direct ack was lost.
+            members (helpers). The timeout must be less than `probe_interval`. Unless `slow_helpers`
+            is set, it must be at most half of `probe_interval`, so that indirect acks can arrive
+            within the period.
+        slow_helpers: Whether `probe_timeout` may exceed half of `probe_interval`. If a direct ack
+            is then lost, only a helper that responds quickly can prevent a suspicion.
         indirect_checks: Number of helpers used when a direct ping fails (k of SWIM).
-        stream_pings: Whether a stream ping is sent in addition to the indirect pings.
-        awareness_max: Health scores range from 0 to `awareness_max` - 1 (S of Lifeguard, 8).
-        suspicion_mult: Minimum suspicion timeout in probe intervals x log10(n) (alpha).
-        suspicion_timeout_max_mult: Ratio of the maximum to the minimum suspicion timeout (beta).
+        stream_pings: Whether a ping is also sent over TCP when the indirect pings are sent.
+        awareness_max: The number of local health scores, which range from 0 to `awareness_max` - 1.
+            The Lifeguard paper calls its limit S, and uses 8.
+        suspicion_mult: The minimum suspicion timeout is `suspicion_mult` x `probe_interval` x
+            max(1, log10(n)) for n members (alpha in Lifeguard).
+        suspicion_timeout_max_mult: Ratio of the maximum to the minimum suspicion timeout (beta in
+            Lifeguard).
         buddy_system: Whether a probe of a suspected member also carries the suspect message.
         scale_probe_timeout: Whether the probe timeout and the protocol period also grow with the
             health score, as in the Lifeguard paper. memberlist scales only the deadline of a probe.
-        blame_lateness: How a late `handle_timeout` call (a paused process) is treated. If True, the
-            failed probe counts against the peer, as in memberlist, and suspicions expire during the
-            pause. If False, a late probe raises the local health score, and suspected members get
-            the minimum timeout again.
+        blame_lateness: Whether to ignore that `handle_timeout` was called late, for example after
+            the process was paused. If True, a probe that times out during the pause makes the peer
+            suspect, as in memberlist, and suspicions expire as usual. If False, that probe only
+            raises the local health score, and an overdue suspicion is extended once by the minimum
+            timeout.
         gossip_interval: Interval between gossip rounds while broadcasts are queued; 0 disables
             gossip.
         gossip_nodes: Number of members that receive each gossip round; 0 disables gossip.
         gossip_to_the_dead_time: How long a dead member still receives gossip, and stays in the
             table.
-        retransmit_mult: Each broadcast is sent `retransmit_mult` x ceil(log10(n + 1)) times (lambda
-            of SWIM). The last round goes to all of its receivers even if that exceeds the limit.
+        retransmit_mult: In a cluster of n members, each broadcast is sent `retransmit_mult` x
+            ceil(log10(n + 1)) times (lambda in SWIM). The last gossip round is sent to all of its
+            receivers, even if that exceeds the limit.
         push_pull_interval: Interval between full state exchanges, before scaling by cluster size; 0
             disables the exchanges.
         dead_reclaim_time: After a member has been dead this long, it may rejoin at another address
-            immediately. Before that, and always if this is 0, its old address is pinged first.
+            immediately. Before that time, its old address is pinged first. 0 means that the old
+            address is always pinged first.
         heal_interval: Interval at which one remembered dead member or configured seed is contacted,
             to heal a partition longer than `gossip_to_the_dead_time`; 0 disables healing.
-        remembered_max: How many dead members that left the table are remembered for healing.
-        remembered_time: How long each of those dead members is remembered.
-        stream_timeout: Timeout of every stream, from opening to closing. Only a stream ping times
-            out earlier, when its probe ends.
+        remembered_max: Maximum number of dead members that are remembered for healing after their
+            removal from the member table.
+        remembered_time: How long a dead member is remembered after its removal from the table.
+        stream_timeout: Maximum time from opening a stream to closing it. A stream ping instead
+            times out at the deadline of its probe.
         datagram_size: Maximum size of an outgoing packet, including all headers.
-        message_size: For a member without an address: the maximum size of a `SendMessage`. The size
-            must have room for `datagram_size`, the member's name and 3 bytes; larger data is split.
+        message_size: Maximum size of a `SendMessage`, for a member without an address. The size
+            must be at least `datagram_size` plus the size of the member's name plus 3. Larger data
+            is split into several messages.
         protocol_version: The protocol version in use, 1 to 5. Version 1 uses padded encryption
             (encryption version 0).
         app_versions: The minimum, maximum and current version of the application's protocol; 0 to
@@ -119,8 +129,8 @@ class Config:
             data.
         verify_incoming: Whether plaintext is rejected if there is a keyring.
         verify_outgoing: Whether outgoing data is encrypted if there is a keyring.
-        compression: Whether to compress with LZW. As in memberlist, streams are always compressed,
-            and packets only if that makes them smaller.
+        compression: Whether to compress with LZW. If True, every stream is compressed, and a packet
+            is compressed only if that makes the packet smaller, as in memberlist.
         compression_size_min: Minimum size of a packet to compress. Streams of any size are
             compressed.
         allowed_networks: CIDR networks that members' addresses must lie in; None allows all.
@@ -129,27 +139,27 @@ class Config:
         members_max: Maximum number of members in the table, including dead members.
         user_broadcasts_max: Maximum number of queued user broadcasts.
         user_broadcast_share: Fraction of the packets, 0 to 1, in which user broadcasts have
-            priority over queued membership updates. The kind without priority gets the remaining
-            space.
-        streams_max: Maximum number of concurrent inbound streams; memberlist's limit of push/pulls
-            is 128.
+            priority over queued membership updates. In each packet, the queue without priority gets
+            the remaining space.
+        streams_max: Maximum number of concurrent inbound streams. The default equals memberlist's
+            limit on concurrent push/pulls.
         outbound_streams_max: Maximum number of concurrent outbound streams; at the limit, joins and
             reliable messages are rejected.
-        requests_remembered_max: For a member without an address: the maximum number of joins, state
-            exchanges and reliable messages that are remembered to detect duplicates. Each request
-            is remembered for twice `stream_timeout`. Further requests are dropped until there is
-            room.
+        requests_remembered_max: Maximum number of received requests (joins, state exchanges and
+            reliable messages) that a member without an address remembers to detect duplicates. Each
+            request is remembered for twice `stream_timeout`. At the limit, new requests are
+            dropped.
         pending_pings_max: Maximum number of pings awaiting an ack: the application's pings,
             indirect pings for other members, and pings that check a member's old address.
-        parts_max: Maximum number of parts in one received packet, including nested parts.
+        parts_max: Maximum number of messages in one received packet, including nested messages.
         nesting_max: Maximum nesting depth of compound and compressed messages in a packet.
         packet_decompressed_max: Maximum decompressed size of one packet. The default is the maximum
             packet size, because senders compress to save bytes and not to fit more data.
         streams_buffered_max: Maximum bytes of incomplete messages buffered across all streams.
         frame_size_max: Maximum size of an encrypted or compressed stream frame.
         stream_decompressed_max: Maximum size to which one stream frame may expand.
-        push_pull_nodes_max: Maximum number of entries of one push/pull.
-        user_state_size_max: Maximum size of the application's part of one push/pull.
+        push_pull_nodes_max: Maximum number of member records in one received push/pull.
+        user_state_size_max: Maximum size of the application state in one push/pull.
         user_message_size_max: Maximum size of one reliable message.
     """
 
@@ -249,7 +259,8 @@ class Config:
             raise TypeError("allowed_networks must be a tuple of networks, not an iterator")
         for network in networks:
             ipaddress.ip_network(network)
-        # Reject only sizes that can never work. `Memberlist` knows the name and checks the rest.
+        # Reject only sizes that can never work. `Memberlist` checks the exact size, which depends
+        # on the member's name.
         room = self.datagram_size - 64 - len(self.label)
         if room < self.meta_size_max // 2:
             raise ValueError(
@@ -259,7 +270,7 @@ class Config:
 
     @property
     def versions(self) -> bytes:
-        """The minimum, maximum and current version of the protocol, then of the application."""
+        """Six version bytes: minimum, maximum and current, of the protocol and the application."""
         low, high, current = self.app_versions
         return bytes(
             (PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, self.protocol_version, low, high, current)
@@ -267,7 +278,10 @@ class Config:
 
     @property
     def encryption_version(self) -> int:
-        """0 (padded) for protocol version 1, else 1. Source: memberlist `encryptionVersion`."""
+        """The encryption version: 0 (padded) for protocol version 1, and otherwise 1.
+
+        Source: memberlist `encryptionVersion`.
+        """
         return 0 if self.protocol_version == 1 else 1
 
     @classmethod

@@ -1,7 +1,7 @@
 """State shared by all parts of a `Memberlist`: clock, randomness, timers, outputs and counters.
 
-This module owns the queue of outputs and the health score's events. It is independent of the
-protocol.
+This module owns the queue of outputs, and emits `HealthChanged` when the health score changes. It
+is independent of the protocol.
 """
 
 from __future__ import annotations

@@ -43,15 +43,15 @@ from memberlist.wire.codec import (
 from memberlist.wire.messages import IndirectPing, Nack, Suspect
 from memberlist.wire.packet import encode_compound
 
-#: The method that handles an ack, and its first argument. The other arguments are the ack's payload
-#: and source address.
+#: The handler for an expected ack, and the handler's first argument. The handler's other arguments
+#: are the ack's payload and source address.
 _Waiting: TypeAlias = tuple[Callable[[Any, bytes, Address], None], Any]
 
 _SEQUENCE_MASK = 2**32 - 1
 
 
 def nack_delay(probe_interval: float, probe_timeout: float) -> float:
-    """Return how long a helper waits for a response to its own ping before it sends a nack.
+    """Return how long a helper waits for the target's ack before it sends a nack.
 
     The nack must arrive before the prober's period ends, and the prober has already waited for
     `probe_timeout`. The Lifeguard paper uses 80 % of the timeout (footnote 5), which is too late in
@@ -72,14 +72,14 @@ class Probe:
         sequence: The sequence number of the direct ping and the indirect pings.
         sent_at: When the direct ping was sent.
         health: The local health score when the probe began.
-        timer: The timer that ends the current stage.
+        timer: The timeout of the current stage: direct ping, indirect pings, or waiting for nacks.
         deadline: When the probe fails; set when the indirect pings are sent.
         helpers: The members that were sent an indirect ping.
         nackers: Addresses of helpers that have sent a nack.
         nacks_expected: The number of helpers that can send a nack.
         nacks_due: When the nack of the slowest healthy helper would have arrived.
         stream: State of the stream ping: off, pending, failed, answered.
-        failed: Whether the probe has failed. Only nacks are counted after that.
+        failed: Whether the probe has failed and only the helpers' nacks are still expected.
     """
 
     # Most probes are acknowledged immediately, and need only these class-level defaults.
@@ -99,7 +99,7 @@ class Probe:
         self.timer: Timer | None = None
 
     def record(self, now: float) -> ProbeRecord:
-        """Return the probe as evidence."""
+        """Return a `ProbeRecord` of this probe, with `now` as its end time."""
         return ProbeRecord(
             node=self.node.name,
             sent_at=self.sent_at,
@@ -190,7 +190,7 @@ class FailureDetector:
         self._tick_timer = self._core.timers.arm(self._core.now + delay, self._tick)
 
     def stop(self) -> None:
-        """Discard every probe and ping; the state machine clears the timers."""
+        """Discard all pending probes and pings. The caller must cancel their timers."""
         for _, waiting in self._waiting.values():
             if isinstance(waiting, _Manual):
                 self._core.emit(PingFailed(waiting.sequence, waiting.name))
@@ -210,8 +210,9 @@ class FailureDetector:
     def next_answer(self, notify: Callable[[Node], None]) -> None:
         """Call `notify` once, with the next member that acknowledges a probe.
 
-        That member is random, because probes go in random order, and it is known to be at its
-        address. The table alone may be out of date, and another member may have taken the address.
+        The member is a random choice, because members are probed in random order. Its ack proves
+        that the member is still at its address, whereas an address in the table may have been taken
+        by another member.
         """
         self._wanted = notify
 
@@ -250,7 +251,8 @@ class FailureDetector:
         """Complete the ping that an ack belongs to; a late ack is normal and is ignored.
 
         Returns:
-            Whether the ack is for a ping that the previous member at this address sent.
+            True if this member never used the ack's sequence number. Such an ack was meant for a
+            previous member at this address.
 
         Raises:
             DecodeError: The ack is malformed.
@@ -306,7 +308,7 @@ class FailureDetector:
             self._answered(probe.node)
 
     def _end(self, probe: Probe) -> None:
-        """Discard the probe, and arm the next tick at the next multiple of the period."""
+        """Discard the probe, and schedule the next probe for the start of the next period."""
         core = self._core
         self._waiting.pop(probe.sequence, None)
         if self._nacks:
@@ -360,7 +362,10 @@ class FailureDetector:
         probe.stream = "answered" if answered else "failed"
 
     def nacked(self, nack: Nack, source: Address) -> None:
-        """Record a nack: the helper is alive but received no ack. Each helper is counted once."""
+        """Record a nack, which means that the helper is alive but received no ack.
+
+        Each helper is counted once.
+        """
         probe = self._nacks.get(nack.sequence)
         if probe is None or source in probe.nackers or len(probe.nackers) >= probe.nacks_expected:
             return
@@ -397,9 +402,9 @@ class FailureDetector:
     def _blame_ourselves(self, probe: Probe) -> None:
         """Raise the local health score after a failed probe, by the number of missing nacks.
 
-        Go memberlist helpers send a nack only after their whole probe timeout, which in the LAN and
-        WAN presets is after the end of the period. Missing nacks are therefore counted after 1.5
-        timeouts: one for the helper's ping, and a half for the network.
+        A helper that runs Go's memberlist sends a nack only after its whole probe timeout. In the
+        LAN and WAN presets, that is after the end of the period. Missing nacks are therefore
+        counted after 1.5 probe timeouts: one for the helper's ping, and a half for network latency.
         """
         core = self._core
         if not probe.nacks_expected:
@@ -453,7 +458,7 @@ class FailureDetector:
         self._news.send(relay.requester, encode_ack(relay.asked, b""))
 
     def _send_nack(self, relay: _Relay) -> None:
-        """Send a nack, because no ack arrived; a late ack is still relayed."""
+        """Send a nack because the target has not responded; a later ack is still relayed."""
         config = self._core.config
         self._news.send(relay.requester, encode_nack(relay.asked))
         rest = config.probe_timeout - nack_delay(config.probe_interval, config.probe_timeout)
@@ -462,7 +467,7 @@ class FailureDetector:
     def _forget(self, relay: _Relay) -> None:
         del self._waiting[relay.sequence]
 
-    # --- pings of the application, and questions ---------------------------------------------
+    # --- application pings and address checks ------------------------------------------------
 
     def require_room(self) -> None:
         """Check that there is room for one more pending ping.

@@ -43,7 +43,7 @@ class Dissemination:
 
         Args:
             core: Clock, timers and outputs.
-            table: The members that gossip can go to.
+            table: The member table, from which gossip receivers are chosen.
             packets: Encodes the packets.
             transport: Sends the packets.
         """
@@ -93,7 +93,7 @@ class Dissemination:
         self._transport.datagram(to, message)
 
     def send_plain(self, to: Address, message: bytes, node: Node | None = None) -> None:
-        """Send one message without broadcasts; add a CRC if `node` supports it."""
+        """Send one message without broadcasts; add a CRC if the receiver `node` supports CRCs."""
         data = self._packets.seal(message, node is not None and supports_crc(node.versions))
         stats = self._core.stats
         stats.packets_sent += 1
@@ -219,7 +219,7 @@ class Dissemination:
             self._gossip_timer = self._core.timers.arm(at, self._gossip)
 
     def _accuse(self, node: Node) -> None:
-        """Send a member the suspect or dead message about it, so that it can refute if alive.
+        """Send `node` a suspect or dead message about itself, so that it can refute the message.
 
         The packet contains nothing else, because a member of another cluster may now have that
         address and would accept the gossip.
@@ -243,7 +243,7 @@ class Dissemination:
     # --- fair shares -------------------------------------------------------------------------
 
     def _collect(self, room: int, parts: int, times: int = 1) -> list[bytes]:
-        """Return the messages that fit from both queues, for a packet that is sent `times` times.
+        """Return the broadcasts from both queues that fit in a packet that is sent `times` times.
 
         While both queues have messages, `user_broadcast_share` decides which queue has priority.
 
@@ -282,7 +282,7 @@ class Dissemination:
         return messages
 
     def _nothing(self, _: object) -> None:
-        """Do nothing: the timer only wakes the state machine."""
+        """Do nothing; this timer exists only so that the driver calls `handle_timeout`."""
 
     def _take_user(self, room: int, parts: int, limit: int, times: int) -> list[bytes]:
         collected: list[bytes] = []

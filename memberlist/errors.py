@@ -1,7 +1,7 @@
 """The exceptions of the `memberlist` package.
 
-A command that raises has changed nothing. `DecodeError` is raised by the codec's functions only;
-inside the state machine, the error becomes a `PacketRejected` or `StreamRejected` event.
+An input that raises has not changed any state. Only the codec's functions raise `DecodeError` to
+their caller. The state machine converts that error to a `PacketRejected` or `StreamRejected` event.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class DecodeError(MemberlistError):
 
 
 class UnknownMember(MemberlistError):
-    """The named member is not in the table, or is not reachable any more (dead or left)."""
+    """The named member is unknown, is dead, or has left."""
 
     def __init__(self, name: str) -> None:
         super().__init__(f"no reachable member is called {name!r}")
@@ -67,7 +67,7 @@ class KeyringError(MemberlistError):
 
 
 class NotRunning(MemberlistError):
-    """The member has left or is leaving; only `rejoin` reactivates it."""
+    """This member has left or is leaving; call `rejoin` to make it active again."""
 
 
 def _restore(kind: type[Exception], args: tuple[object, ...]) -> Exception:

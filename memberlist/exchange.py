@@ -1,8 +1,8 @@
-"""Streams: joins, push/pulls, reliable messages and fallback pings, one exchange each.
+"""Exchanges over streams: joins, push/pulls, reliable messages and fallback pings.
 
-This module owns every stream that is open and its deadline, joins in progress, and the periodic
-push/pull. The driver handles the sockets, streams.py handles the encoding, and membership.py merges
-a peer's state.
+Each stream carries one exchange. This module owns the open streams and their deadlines, the joins
+in progress, and the periodic push/pull. The driver handles the sockets, streams.py handles the
+encoding, and membership.py merges a peer's state.
 
 Source: memberlist `net.go` (streams) and `state.go` (push/pull). SWIM has no streams.
 """
@@ -77,10 +77,10 @@ SERVE, PUSH_PULL, USER, PING = _Purpose
 
 @define(eq=False)
 class _Join:
-    """A join in progress; `outcomes` is filled in any order.
+    """A join in progress. `outcomes` has one slot per seed, and seeds may finish in any order.
 
-    With `names`, each expected member is pinged first, and its seed is contacted only if the member
-    responds.
+    If `names` is not empty, the expected member at each seed is pinged first. A stream to the seed
+    is opened only if that member responds.
     """
 
     number: int
@@ -153,18 +153,20 @@ class Exchanges:
 
         Args:
             core: Clock, timers and outputs.
-            table: The members.
+            table: The member table.
             membership: Merges peers' states.
             transport: Carries the streams.
             keyring: Shared with the application, which may change its keys at any time.
             entropy: Returns random bytes for nonces.
-            user_state: Returns the application's part of a push/pull; True is passed for a join.
+            user_state: Returns the application state for a push/pull. Its argument is True for a
+                join.
             ask: Pings an address, twice if necessary, to check whether a named member is there, and
                 calls back with the result; returns False if no ping can be sent now.
             stream_ping_ended: Called with the result of a fallback ping.
             next_answer: Calls back with the next member that acknowledges a probe.
             contacted: Called with each seed, and whether states were exchanged with it.
-            announce: Sends the local record to an address, after a merge that caused a refutation.
+            announce: Sends this member's record to a peer whose state contained a claim that this
+                member refuted.
         """
         self._core = core
         self._table = table
@@ -225,7 +227,7 @@ class Exchanges:
         self._push_pull_timer = self._core.timers.arm(at, self._push_pull_tick)
 
     def _push_pull_soon(self) -> None:
-        """Exchange states with another member, some rounds of gossip after a join.
+        """Schedule an early push/pull, 5 to 10 gossip intervals after a join.
 
         Members that join concurrently learn of each other only by gossip, which occasionally misses
         a member. Without this exchange, that member would be missing until the next periodic
@@ -255,7 +257,7 @@ class Exchanges:
         """The number of streams that are open or opening."""
         return len(self._streams)
 
-    # --- what the application asks for -------------------------------------------------------
+    # --- application requests ----------------------------------------------------------------
 
     def require_room(self) -> None:
         """Check that the application may open one more stream.
@@ -311,7 +313,7 @@ class Exchanges:
     # --- opening and closing -----------------------------------------------------------------
 
     def _open(self, to: Address, purpose: _Purpose, timeout: float | None = None) -> _Stream:
-        """Create an outbound stream; fill in its details, then pass it to `_connect`."""
+        """Create an outbound stream. The caller sets its other fields and then calls `_connect`."""
         stream = self._new(self._next_opened, to, purpose, timeout or self._timeout)
         self._next_opened += 2
         self._core.stats.streams_opened += 1
@@ -380,9 +382,10 @@ class Exchanges:
     # --- what the driver reports -------------------------------------------------------------
 
     def accepted(self, source: Address) -> int:
-        """Accept an inbound stream; above the limit it is rejected immediately.
+        """Accept an inbound stream and return its number.
 
-        The oldest stream is evicted instead if it has been silent for `SILENCE_MAX` seconds.
+        At `streams_max`, the inbound stream that has been idle longest is evicted, if it has been
+        idle for at least `SILENCE_MAX` seconds. Otherwise the new stream is rejected immediately.
         """
         number = self._next_accepted
         self._next_accepted += 2
@@ -399,7 +402,7 @@ class Exchanges:
         return number
 
     def opened(self, number: int) -> None:
-        """Send the request on a connected stream; it is built only now, to be up to date."""
+        """Build and send the request once a stream is connected, so that the request is current."""
         stream = self._streams.get(number)
         if stream is None or stream.opened or stream.purpose is SERVE:
             return
@@ -450,7 +453,11 @@ class Exchanges:
         return message
 
     def closed(self, number: int) -> None:
-        """Handle a stream's end, which confirms a user message and fails any other exchange."""
+        """Handle the end of a stream.
+
+        If a reliable message was sent on the stream, the message is reported as delivered. Any
+        other exchange fails.
+        """
         stream = self._streams.get(number)
         if stream is None:
             return
@@ -480,7 +487,7 @@ class Exchanges:
             case _:
                 self._fail(stream, "unexpected-message", type(message).__name__)
 
-    # --- answers on streams that we opened ---------------------------------------------------
+    # --- responses on outbound streams -------------------------------------------------------
 
     def _push_pull_answered(self, stream: _Stream, message: StreamMessage) -> None:
         match message:
@@ -507,7 +514,7 @@ class Exchanges:
         self._fail(stream, reason)
 
     def _local_state(self, *, join: bool) -> bytes:
-        """Return the full local state as a message."""
+        """Return a push/pull message with the member table and the application state."""
         state = self._user_state(join)
         if len(state) > self._core.config.user_state_size_max:
             self._core.stats.reject("user-state-too-large")

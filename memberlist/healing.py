@@ -1,13 +1,15 @@
 """Heal a partition that lasted so long that both sides have forgotten each other.
 
-This module owns the list of lost members and the seeds of joins. An address does not identify a
-member: another member, even of another cluster, may have taken it. A lost member is therefore
-pinged by name, with one small packet, and states are exchanged only if it responds. Two kinds of
-seeds are contacted without that ping: seeds at which no member was ever reached, and host names,
-which may resolve to a different address each time.
+This module owns the seeds of joins and the list of lost members, which are members that were
+declared dead or could not be reached. An address does not identify a member, because another
+member, even of another cluster, may have taken the address. A lost member is therefore pinged by
+name, with one small packet, and states are exchanged only if it responds. Two kinds of seeds are
+contacted without that ping: seeds at which no member was ever reached, and host names, which may
+resolve to a different address each time.
 
-The rates apply to the whole cluster: each of n members does 1/n of the work. A seed or a dead
-member's address therefore receives no more packets from a thousand members than from three.
+The rate of attempts is fixed for the whole cluster, and each of n members makes 1/n of the
+attempts. A seed or a dead member's address therefore receives no more packets from a thousand
+members than from three.
 
 Source: foca's periodic announce to down members; ScaleCube's sync with seeds. memberlist has no
 such mechanism, so the two sides stay separate forever (memberlist #222).
@@ -65,7 +67,7 @@ class Healer:
 
         Args:
             core: Clock, timers and randomness.
-            table: The members.
+            table: The member table.
             ask: Sends one ping for a name to an address, and calls back if the ping is
                 acknowledged.
             contact: Exchanges states with the members at some addresses.
@@ -76,8 +78,8 @@ class Healer:
         self._contact = contact
         # Keyed by canonical address, so that two notations of one IP are one seed.
         self._seeds: dict[Address, _Seed] = {}
-        # The lost members that were removed from the table, each with the time and address. There
-        # are at most `remembered_max`.
+        # The lost members that were removed from the table, each with its removal time and its
+        # address. There are at most `remembered_max`.
         self._remembered: dict[str, tuple[float, Address]] = {}
         self._timer: Timer | None = None
 
@@ -112,9 +114,10 @@ class Healer:
     def remember(self, name: str, address: Address) -> None:
         """Remember a lost member that is not in the table.
 
-        If there are too many, the members lost first and last are kept, because a partition may
-        begin before or after a series of crashes. Members at seed addresses are also kept, because
-        they may be the only members that other members know.
+        Above `remembered_max`, a member from the middle of the list is dropped. The earliest and
+        the latest members are kept, because a partition may begin before or after a series of
+        crashes. Members at seed addresses are dropped last, because the other side of a partition
+        may know no other members.
         """
         limit = self._core.config.remembered_max
         self._remembered.pop(name, None)
@@ -159,8 +162,8 @@ class Healer:
     def _ask_the_lost(self, share: float) -> None:
         """Ping some lost members by name, and exchange states with those that respond.
 
-        The number of members pinged grows with the number lost, so that a reachable member is found
-        equally fast among many permanently lost members as among few.
+        The number of pings grows with the number of lost members. The time to find a reachable
+        member therefore does not depend on how many members are permanently lost.
         """
         random = self._core.rng.random
         lost = self._lost()
@@ -207,10 +210,11 @@ class Healer:
             self._contact(missing)
 
     def _is_due(self, key: Address, share: float, *, alone: bool) -> bool:
-        """Return whether to try a seed now; remove it if it failed for too long.
+        """Return whether to try a seed now; remove a seed that has failed for `remembered_time`.
 
-        A member that is alone tries all seeds: they may have started later, or have been replaced.
-        Otherwise only host names are tried, and seeds at which no member was ever found.
+        A member without live peers tries all seeds, because a seed may have started late or been
+        replaced. A member with live peers tries only host names, and seeds at which no member was
+        ever reached.
         """
         if alone:
             return True

@@ -1,7 +1,7 @@
 """Dispatch each message of a packet to the component that handles its type.
 
-This module owns the table of message types, and the limits on what one packet may request. It is
-independent of packet layers (packet.py) and protocol rules (membership.py, detector.py).
+This module owns the table of message types, and the limit on the number of pings in one packet. It
+is independent of packet layers (packet.py) and protocol rules (membership.py, detector.py).
 
 Source: memberlist `net.go` (handleCommand).
 """

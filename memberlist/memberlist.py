@@ -85,7 +85,7 @@ def _packet_codec(
 
 
 class Memberlist:
-    """One member's state machine. Pass in received data, execute outputs, and handle timeouts.
+    """One member's state machine; the caller supplies network data and time, and executes effects.
 
     Every input takes the caller's monotonic time in seconds as its last positional argument and
     queues outputs; `poll` returns them one by one. Options are keyword arguments.
@@ -93,10 +93,11 @@ class Memberlist:
     Args:
         name: The member's name, which must be unique in the cluster and 1 to 512 bytes of UTF-8.
             Serf allows at most 128.
-        address: The IP and port at which others reach this member by UDP and TCP. None for a
-            transport that delivers messages to named peers. The only effect is then `SendMessage`,
-            the only network input is `receive_message`, and every address is `(name, 0)`.
-        config: A preset, or a modified preset.
+        address: The IP and port at which peers reach this member by UDP and TCP. Pass None for a
+            transport that delivers messages to named peers. With None, the only effect is
+            `SendMessage`, the only network input is `receive_message`, and each address is
+            `(name, 0)`.
+        config: The settings, such as `Config.lan()`.
         rng: The only source of randomness in the protocol: `Random()` in production, a seeded
             generator in tests. One number from `rng`, together with the name, seeds this member's
             own generator, so that members with the same seed are not synchronised.
@@ -108,9 +109,9 @@ class Memberlist:
         keyring: Keys to encrypt with; you may change them at any time. An empty keyring encrypts
             nothing until a key is added.
         entropy: Returns random bytes for nonces. The default is the operating system's generator.
-        user_state: Returns the application's part of a push/pull; True is passed for a join.
+        user_state: Returns the application state for a push/pull; its argument is True for a join.
         accept: Called for a new or changed member; False rejects the member.
-        accept_merge: Called with the other side's nodes during a join; False rejects the join.
+        accept_merge: Called with the peer's member records during a join; False rejects the join.
         stream_ping: Returns whether a member may be pinged over TCP; used only if
             `config.stream_pings` is set.
         known: Members to treat as alive at the start, for example from a snapshot. The failure
@@ -118,7 +119,7 @@ class Memberlist:
             `Roster` share its memory.
 
     Raises:
-        ValueError, TypeError: An argument is out of its range.
+        ValueError, TypeError: An argument is out of range or has the wrong type.
         PayloadTooLarge: The name and metadata would not fit a packet.
     """
 
@@ -261,7 +262,7 @@ class Memberlist:
 
     @property
     def is_disputed(self) -> bool:
-        """Whether another address also claims this member's name and is being checked."""
+        """Whether this member is pinging another address that claims this member's name."""
         return self._membership.is_disputed
 
     @property
@@ -398,7 +399,7 @@ class Memberlist:
         return self._exchanges.accepted(source)
 
     def stream_opened(self, stream: int, now: float) -> None:
-        """Record that an outbound stream is connected. Outputs: the data to send on it."""
+        """Record that an outbound stream is connected. Outputs: `SendStream` with the request."""
         self._advance(now)
         self._exchanges.opened(stream)
 
@@ -433,18 +434,18 @@ class Memberlist:
         Outputs: stream effects, events for the members learned, and finally `JoinFinished`.
 
         Args:
-            seeds: The addresses to contact. A host may be a name that the driver resolves. A member
-                without an address takes member names instead.
+            seeds: The addresses to contact. A host may be a name that the driver resolves. If this
+                member has no address, pass member names instead.
             now: The current time.
             names: The expected member name at each seed, for example from a snapshot. Each member
-                is first pinged by name. If it does not respond, nothing more is sent, because
-                another cluster may now use its address.
+                is first pinged by name. If the member does not respond, its seed is skipped,
+                because another cluster may now use that address.
             remember: Whether seeds, or the named members, are retried periodically while they are
                 missing.
 
         Raises:
-            ValueError: `seeds` is empty or contains a value that is not an address; or `names` has
-                a different length, or is given for a seed that is not an IP address.
+            ValueError: `seeds` is empty or contains an invalid address; or `names` is given, and
+                either differs from `seeds` in length or names a seed that is not an IP address.
             QueueFull: `config.outbound_streams_max` streams are in progress already.
             NotRunning: This member is leaving or has left.
         """
@@ -467,7 +468,7 @@ class Memberlist:
 
         Args:
             now: The current time.
-            timeout: Seconds after which the leave completes even if it was not fully gossiped; > 0.
+            timeout: Maximum time to gossip the leave, in seconds; must be positive.
         """
         check_timeout(timeout)
         self._advance(now)
@@ -481,7 +482,7 @@ class Memberlist:
         self._leave_timer = self._core.timers.arm(at, self._leave_timed_out)
 
     def rejoin(self, now: float) -> None:
-        """Rejoin after a `leave`, or cancel a leave in progress, using the same object.
+        """Rejoin the cluster after a `leave`, or cancel a leave in progress.
 
         This member announces a higher incarnation to the members that it knew, and exchanges states
         with one of them. Also call `join` if those members may be gone.
@@ -526,9 +527,9 @@ class Memberlist:
     def look_for(self, name: str, address: Address, now: float) -> None:
         """Ping a member by name at an address, and exchange states with it if it responds.
 
-        Lost members are contacted automatically for `config.remembered_time`, without this call. A
-        different member at the address receives only one ping, so that no other cluster is joined
-        by mistake.
+        Without this call, lost members are contacted automatically for `config.remembered_time`. If
+        a different member now has the address, it receives only one ping, so that this member does
+        not join another cluster by mistake.
 
         Raises:
             ValueError: `address` is not an IP and a port.
@@ -594,9 +595,9 @@ class Memberlist:
     ) -> int:
         """Gossip a payload to all members and return its number.
 
-        Outputs: `BroadcastFinished` with its outcome, once. Receivers emit `MessageReceived`,
-        possibly more than once. As in memberlist, their application has to detect duplicates, and
-        to forward new payloads by calling `broadcast` itself.
+        Outputs: one `BroadcastFinished`. Each receiver emits `MessageReceived`, possibly more than
+        once. As in memberlist, the receiving application must detect duplicates, and must forward
+        each new payload by calling `broadcast`.
 
         Args:
             payload: The data, which must fit in a packet together with its headers.
@@ -636,14 +637,14 @@ class Memberlist:
         Outputs: one `MessageDelivered` or `MessageFailed` if the message is reliable.
 
         Args:
-            to: A member's name, or (best effort only) any address.
+            to: A member's name. A best-effort message may also be sent to any address.
             payload: The data. A best-effort payload must fit in a packet, and a reliable payload
                 must not exceed `config.user_message_size_max`.
             now: The current time.
             reliable: Whether to use a stream.
 
         Returns:
-            The message's number; 0 for best effort, whose outcome is not reported.
+            The message's number, or 0 for a best-effort message, whose outcome is not reported.
 
         Raises:
             UnknownMember: No alive or suspect member has this name.

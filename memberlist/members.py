@@ -21,7 +21,7 @@ from memberlist.rosters import OwnNames, Records, Roster, SharedNames, common_di
 
 #: Minimum number of members at which tables share their identical records.
 _SHARED_FROM: Final = 1024
-#: The name of a record.
+#: Returns the name of a record; used as a sort key.
 _name: Final = attrgetter("name")
 
 
@@ -87,7 +87,8 @@ class MemberTable:
     def settle(self) -> None:
         """Save memory by sharing records with other tables in this process.
 
-        From then on members are ordered by name, regardless of what the other tables contain.
+        After the table has switched to shared records, iteration is ordered by name, regardless of
+        what the other tables contain.
         """
         records = self._records
         if self._size < _SHARED_FROM or 16 * len(records) <= self._size:
@@ -115,7 +116,7 @@ class MemberTable:
         return self._since.get(name)
 
     def store(self, node: Node, now: float) -> None:
-        """Insert or replace a record; `now` is when its state changed, if it did."""
+        """Insert or replace a record. If the member's state changes, record `now` as the time."""
         name = node.name
         previous = self.get(name)
         if previous is None:
@@ -153,7 +154,7 @@ class MemberTable:
 
     @property
     def versions(self) -> dict[bytes, bool]:
-        """The distinct versions of all members, mapped to whether an alive member has them."""
+        """A mapping from each distinct `Node.versions` value to whether an alive member has it."""
         found: dict[bytes, bool] = {}
         for versions, is_alive in self._kinds:
             found[versions] = is_alive or found.get(versions, False)
@@ -179,8 +180,8 @@ class MemberTable:
     def next_probe(self) -> Node | None:
         """Return the next other member to probe, alive or suspect; None if there is none.
 
-        Each candidate is returned once per round. Amortised O(1) except for dead members, which are
-        skipped.
+        Each such member is returned once per round. The cost is amortised O(1), plus the cost of
+        skipping members that are dead or have left.
         """
         skipped, limit = 0, 0
         while True:
@@ -214,8 +215,8 @@ class MemberTable:
     ) -> list[Node]:
         """Return up to `k` distinct random alive members, excluding this member.
 
-        In a large table, at most 3 x `k` names are sampled. If that yields too few, or the table is
-        small, all members are scanned, so that eligible members are always found.
+        In a large table, at most 3 x `k` names are sampled. If fewer than `k` of them are eligible,
+        or the table is small, all members are scanned, so that eligible members are always found.
 
         Args:
             k: The number of members to return; >= 0.

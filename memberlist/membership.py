@@ -1,9 +1,9 @@
 """The rules for accepting claims about members: alive, suspect, dead, left.
 
-While the member runs, every change of another member's state goes through `_store`, and `renew` or
-`leave` creates every local record. This module owns running suspicions, refutation, and the checks
-that decide whether a name may move to another address. It is independent of probes, packets and
-streams.
+While this member runs, `_store` applies every state change of a known peer, and `renew`, `move` or
+`leave` creates each new record of this member. This module owns running suspicions, refutation, and
+the checks that decide whether a name may move to another address. It is independent of probes,
+packets and streams.
 
 A claim is any statement about a member in a message. An `AddressClaim` is a claim that can't be
 decided until an address has been pinged.
@@ -47,7 +47,7 @@ from memberlist.versions import verify_protocol
 from memberlist.wire.codec import encode_alive, encode_dead, encode_suspect
 from memberlist.wire.messages import Dead, PushPull, Suspect
 
-#: The number of gossip rounds in which a suspicion reaches its subject and the refutation returns.
+#: Gossip rounds allowed for a suspicion to reach the suspected member and for its refutation.
 REFUTATION_ROUNDS = 10
 #: Seconds for which a confirmed name conflict is neither checked nor reported again.
 CONFLICT_QUIET_TIME = 30.0
@@ -95,7 +95,7 @@ class Membership:
 
         Args:
             core: Clock, timers and outputs.
-            table: The members.
+            table: The member table.
             news: Gossips the accepted claims.
             accept: The application's filter for one member.
             accept_merge: The application's filter for a whole join.
@@ -196,7 +196,7 @@ class Membership:
         self._core.emit(NodeRefused(node, reason))
 
     def _correct(self, known: Node, to: Address) -> None:
-        """Send the newer record to a member that announced a stale record, so that it refutes.
+        """Send the stored record to a member that announced a stale one, so that it can refute.
 
         Deviation: memberlist does not correct a restarted member's stale incarnation until the next
         push/pull (memberlist #311).
@@ -241,7 +241,7 @@ class Membership:
         return 0 < self._core.config.dead_reclaim_time <= self._core.now - since
 
     def _dispute(self, claim: AddressClaim) -> None:
-        """Ping the address of a claim, unless an address was pinged recently for this name.
+        """Ping `claim.asked`, unless a claim for this name is pending or recently conflicted.
 
         During the ping, the claimant may raise its incarnation to refute other members. The newest
         record is kept, because the claimant would ignore a suspect message for an older
@@ -401,7 +401,7 @@ class Membership:
     # --- dead and left ------------------------------------------------------------------------
 
     def dead(self, claim: Dead, source: Address | None, *, own: bool = False) -> None:
-        """Apply a dead claim; a dead claim sent by its own subject is a leave.
+        """Apply a dead claim; if the sender is the member declared dead, the claim is a leave.
 
         Args:
             claim: The claim.
@@ -444,8 +444,8 @@ class Membership:
     def _could_refute(self, known: Node, verdict: Dead) -> bool:
         """Return whether a member that others declared dead had time to refute the suspicion.
 
-        If there is no local suspicion, or only a recent one, the dead message is treated as a
-        suspicion with the minimum timeout.
+        If this member has no suspicion of that member, or one younger than `REFUTATION_ROUNDS`
+        gossip rounds, the dead message is treated as a suspicion with the minimum timeout.
 
         Deviation: memberlist accepts the claim. If an accuser can reach only some members, its
         suspect messages are lost. The suspected members then receive the dead message without any
@@ -482,7 +482,7 @@ class Membership:
             timers.cancel(self._reaping.pop(name))
 
     def _reap(self, name: str) -> None:
-        """Forget a member that has been dead or left for long enough."""
+        """Remove a member `gossip_to_the_dead_time` after it was declared dead or left."""
         node = self._remove(name)
         if node.state is DEAD:
             self._forgotten(node)
@@ -505,7 +505,7 @@ class Membership:
         self._core.emit(MemberForgotten(node))
         return node
 
-    # --- ourselves ---------------------------------------------------------------------------
+    # --- this member -------------------------------------------------------------------------
 
     def _alive_about_self(self, node: Node, source: Address | None, accuser: str = "") -> None:
         """Apply an alive claim about this member; refute it if it is wrong and not stale."""
@@ -563,7 +563,7 @@ class Membership:
             self._news.send_plain(source, self.own_message())
 
     def _remind(self, known: Node | None, source: Address | None) -> None:
-        """Send the local record to a peer that still gossips an already refuted claim.
+        """Send this member's record to a peer that gossips a claim that was already refuted.
 
         Deviation: memberlist ignores the stale claim. A peer that lost every copy of the refutation
         then declares this member dead although its probes succeed (seen at 30 % loss). Nothing is
@@ -674,7 +674,7 @@ class Membership:
             self.suspect(Suspect(node.incarnation, node.name, self._core.name), None)
 
     def _merge_refusal(self, state: PushPull, news: list[Node]) -> str | None:
-        """Return why a whole state is rejected; `news` are its records that differ locally."""
+        """Return why a peer's state is rejected, or None; `news` has the records that differ."""
         alive = {node.versions for node in news if node.state is ALIVE}
         # Keep the order, because the reason names the first incompatible version.
         everyone = dict.fromkeys(node.versions for node in news)

@@ -53,9 +53,10 @@ class Node:
             UTF-8.
         address: The address at which the member receives packets and streams.
         meta: The application's bytes, at most 512 as in memberlist.
-        versions: Six bytes: protocol min, max, current; application min, max, current.
+        versions: Six bytes: the minimum, maximum and current protocol version, followed by the same
+            three versions of the application.
         incarnation: 0 to `INCARNATION_MAX`; only the member itself increments the incarnation.
-        state: A `NodeState`.
+        state: Whether the member is alive, suspect, dead or has left.
         ip: The IP of `address` in 4 or 16 bytes, as on the wire; empty for `(name, 0)`.
     """
 
@@ -145,7 +146,7 @@ def pack_ip(host: str) -> bytes:
 
 
 def pack_host(name: str, address: Address) -> bytes:
-    """Return the wire form of a member's host: its IP, or nothing if it is addressed by name."""
+    """Return a member's IP as 4 or 16 bytes, or `b""` if the member is addressed by name."""
     return b"" if address[1] == 0 and address[0] == name else pack_ip(address[0])
 
 
@@ -158,7 +159,7 @@ def is_valid_name(name: str) -> bool:
 
 
 def is_resolved(address: Address) -> bool:
-    """Return whether packets can be sent to an address: an IP and a port, or a member's name."""
+    """Return whether an address needs no DNS lookup: it is `(ip, port)` or `(name, 0)`."""
     return address[1] == 0 or is_ip(address[0])
 
 
@@ -240,7 +241,8 @@ def parse_address(text: str, port: int) -> Address:
         raise ValueError(f"no host in {text!r}")
     if "," in host:
         raise ValueError(f"not one address: {text!r} contains a comma")
-    # The resolver parses 0 as 0.0.0.0, which is intended, but it also parses 7946 as 0.0.31.10.
+    # The resolver parses the host "0" as 0.0.0.0, as the user intends. It would also parse a lone
+    # port such as "7946" as 0.0.31.10.
     if host.isdecimal() and 1023 < int(host) < 65536:
         raise ValueError(f"{host} is a port without a host: write HOST:PORT")
     if digits and not (digits.isascii() and digits.isdigit()):

@@ -1,7 +1,7 @@
 """The outputs of a `Memberlist`: effects for the driver, events for the application.
 
-Effects are named in the imperative and may fail; events are named in the past tense and carry their
-evidence. Both share one queue, in the order in which they occurred.
+Effects have imperative names, and may fail. Events have past-tense names, and include the evidence
+for what they report. Effects and events share one queue, in the order in which they occurred.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ class SendDatagram:
 
 @frozen
 class OpenStream:
-    """Connect to `to` and report `stream_opened` or `stream_closed` for `stream`.
+    """Open a TCP connection to `to`; then call `stream_opened`, or `stream_closed` on failure.
 
     Attributes:
-        stream: Even number chosen by the state machine.
+        stream: The stream's number, which the state machine chooses; always even.
         to: The receiver; for a seed the host may be a name that the driver resolves.
         timeout: Seconds after which the state machine abandons the stream.
     """
@@ -46,7 +46,7 @@ class OpenStream:
 
 @frozen
 class SendStream:
-    """Write `data` to the stream; with `eof`, then shut down the sending side."""
+    """Write `data` to the stream. If `eof` is true, shut down the sending side afterwards."""
 
     stream: int
     data: bytes
@@ -93,7 +93,8 @@ class ProbeRecord:
         helpers: Names of the members that were sent an indirect ping request.
         nacks: The number of helpers that sent a nack.
         nacks_expected: The number of helpers whose protocol version supports nacks.
-        stream: The stream fallback ping: `off`, `pending`, `failed` or `answered`.
+        stream: The state of the fallback ping over TCP: `off` (not sent), `pending`, `failed` or
+            `answered`.
         health: The local health score when the probe began; 0 is healthy.
     """
 
@@ -116,7 +117,8 @@ class Evidence:
             failed.
         confirmed_by: The members that confirmed the suspicion independently, in order.
         since: When the suspicion began locally, in seconds on the caller's clock.
-        timeout: Seconds that were allowed for a refutation, at the time of this event.
+        timeout: The time allowed for a refutation, in seconds from `since`. Later confirmations may
+            shorten the timeout.
         probe: The failed local probe, if that probe started the suspicion.
         health: The local health score at the time of this event.
     """
@@ -167,7 +169,7 @@ class SeedOutcome:
 
 @frozen
 class MemberJoined:
-    """A member that was unknown, dead or left is now alive."""
+    """A member is now alive that was unknown, was dead, or had left."""
 
     node: Node
 
@@ -237,9 +239,10 @@ class MemberLeft:
 
 @frozen
 class MemberForgotten:
-    """A dead or left member was reaped from the table, `gossip_to_the_dead_time` later.
+    """A member was removed from the table after it had died or left.
 
-    When this member leaves, other members are forgotten without this event.
+    The removal happens after `gossip_to_the_dead_time`, or when `forget` is called. When this
+    member itself leaves, such members are removed without this event.
     """
 
     node: Node
@@ -288,7 +291,7 @@ class AccusationRefuted:
     incarnation: int
 
 
-# --- events: ourselves -----------------------------------------------------------------------
+# --- events: this member ---------------------------------------------------------------------
 
 
 @frozen
@@ -328,9 +331,10 @@ class DatagramsBlocked:
 class AddressUnreachable:
     """Other members consider this member dead, and no packet reaches its advertised address.
 
-    The event accompanies `AccusationRefuted` for each claim learned on an outbound stream, if no
-    packet and no inbound stream arrived since the previous claim. `Memberlist.update_address`
-    announces another address; a firewall or a missing port mapping has the same symptoms.
+    This event follows `AccusationRefuted` if no packet and no inbound stream has arrived since the
+    previous refutation. The suspect or dead claim must then have arrived on an outbound stream. If
+    the advertised address is wrong, call `Memberlist.update_address`. A firewall or a missing port
+    mapping causes the same event.
 
     Attributes:
         address: This member's advertised address.
@@ -361,7 +365,8 @@ class MemberlistLeft:
     """The leave was gossiped or timed out; the state machine is stopped until `rejoin`.
 
     Attributes:
-        told: Whether the leave was sent as often as the retransmit limit requires.
+        told: True if the leave message reached the retransmit limit, or no live peer remained to
+            notify. False if the leave timed out first.
     """
 
     told: bool
@@ -406,7 +411,7 @@ class MessageFailed:
         message: The number that `message` returned.
         to: The member's name.
         reason: `unreachable`, `timeout`, `left` (this member left), the peer's error message, or
-            why its response could not be read.
+            the reason why the peer's response could not be decoded.
     """
 
     message: int
@@ -416,7 +421,7 @@ class MessageFailed:
 
 @frozen
 class BroadcastFinished:
-    """A user broadcast left the queue.
+    """A user broadcast was removed from the queue.
 
     Attributes:
         broadcast: The number that `broadcast` returned.
@@ -463,13 +468,16 @@ class PingCompleted:
 
 @frozen
 class PingFailed:
-    """A manual ping was not acknowledged within `Config.probe_timeout`."""
+    """A ping sent by `Memberlist.ping` was not acknowledged within `Config.probe_timeout`.
+
+    The event is also emitted for each ping that is still pending when this member has left.
+    """
 
     ping: int
     node: str
 
 
-# --- events: what was refused ----------------------------------------------------------------
+# --- events: rejected input ------------------------------------------------------------------
 
 
 @frozen
@@ -509,7 +517,9 @@ class StreamRejected:
 
 @frozen
 class MergeRefused:
-    """A whole push/pull was not merged; `merge-refused` counts it in `Memberlist.stats.rejected`.
+    """A peer's entire push/pull state was rejected.
+
+    The rejection is counted under `merge-refused` in `Memberlist.stats.rejected`.
 
     Attributes:
         source: The peer's address.

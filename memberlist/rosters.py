@@ -22,13 +22,14 @@ Records: TypeAlias = dict[str, Node | None]
 
 
 class Directory:
-    """Records that many tables have in common. Treat it as immutable.
+    """Member records that many tables have in common. Treat a directory as immutable.
 
     Attributes:
         by_name: The members by name.
-        names: The names in the same order.
+        names: The member names, in the order of `by_name`.
         numbers: The index of each name in `names`.
-        order: These indexes, in the form that `SharedNames` stores.
+        order: An array of all indexes into `names`, which `SharedNames` copies as its initial
+            order.
         records: The dict class for the records that differ from this directory.
     """
 
@@ -94,7 +95,7 @@ class Roster(tuple[Node, ...]):  # noqa: SLOT001 - a tuple can have none beside 
 
     Attributes:
         directory: The members by name.
-        kinds: The number of members for each pair of versions and is-alive flag.
+        kinds: The number of members for each key `(versions, is_alive)`.
     """
 
     directory: Directory
@@ -132,14 +133,14 @@ class OwnNames(list[str]):
     is_worn: ClassVar = False
 
     def exchange(self, place: int, other: int) -> str:
-        """Swap the names at two positions; return the name that is now at the first."""
+        """Swap the names at `place` and `other`; return the name that is now at `place`."""
         name = self[other]
         self[other] = self[place]
         self[place] = name
         return name
 
     def drop(self, place: int) -> None:
-        """Remove a name; the last name moves to its position."""
+        """Remove the name at index `place`, and move the last name to that index."""
         last = self.pop()
         if place < len(self):
             self[place] = last
@@ -191,7 +192,7 @@ class SharedNames:
         self._numbers.append(number)
 
     def exchange(self, place: int, other: int) -> str:
-        """Swap the names at two positions; return the name that is now at the first."""
+        """Swap the names at `place` and `other`; return the name that is now at `place`."""
         numbers, names = self._numbers, self._directory.names
         number = numbers[other]
         numbers[other] = numbers[place]
@@ -199,7 +200,7 @@ class SharedNames:
         return names[number] if number < len(names) else self._others[number - len(names)]
 
     def drop(self, place: int) -> None:
-        """Remove a name; the last name moves to its position."""
+        """Remove the name at index `place`, and move the last name to that index."""
         last = self._numbers.pop()
         if place < len(self._numbers):
             self._numbers[place] = last

@@ -17,12 +17,13 @@ class Stats:
         packets_sent: Datagrams sent. `bytes_sent` counts their size.
         streams_opened: Outbound streams. `streams_accepted` counts inbound streams.
         probes: Probes started. `probes_failed` counts the probes that received no response at all.
-        probes_late: Probes that ended while this process was paused, and are inconclusive.
+        probes_late: Probes whose timeout was handled late, for example after this process was
+            paused. These probes start no suspicion.
         stream_pings_needed: Probes in which only the stream ping succeeded: UDP is broken on that
             path.
         indirect_pings: Indirect ping requests that this member served.
         nacks_missed: Expected nacks that did not arrive in time.
-        suspicions: Suspicions that began in this member's view.
+        suspicions: Suspicions that this member started, after its own probe or a peer's message.
         suspicions_expired: Suspicion timers that expired. `suspicions_degraded` counts the timers
             that expired before all expected confirmations had arrived.
         refutations: The number of claims about this member that this member refuted.
@@ -30,8 +31,9 @@ class Stats:
         broadcasts_sent: User broadcasts that reached the retransmit limit. `broadcasts_superseded`
             counts broadcasts replaced by a newer one with the same key, and `broadcasts_dropped`
             counts broadcasts that were cancelled or were still queued when this member left.
-        rejected: Counts by reason of data that was rejected or could not be sent: packets, parts,
-            streams, claims about members, oversized broadcasts and oversized user state.
+        rejected: The number of rejections for each reason. The counts cover received packets, parts
+            of packets, streams and claims about members, as well as broadcasts and user state that
+            were too large to send.
     """
 
     packets_received: int = 0

@@ -17,7 +17,8 @@ def suspicion_timeout_min(mult: float, n: int, probe_interval: float) -> float:
     """Return the minimum time a suspected member has to refute.
 
     Args:
-        mult: Probe intervals per factor of ten in cluster size (alpha in the paper); > 0.
+        mult: The timeout in probe intervals for each factor of ten in cluster size (alpha in the
+            paper); > 0.
         n: The number of known members, including dead members that are not reaped yet; >= 0.
         probe_interval: The probe interval in seconds; > 0.
 
@@ -72,9 +73,10 @@ def suspicion_timeout(
 
 
 def confirmations_expected(mult: float, n: int) -> int:
-    """Return K: how many confirmations a suspicion waits for, given n known members.
+    """Return K, the number of confirmations that reduces a suspicion's timeout to the minimum.
 
-    K is `mult` - 2, or 0 if the cluster is too small to produce that many confirmations.
+    K is `mult` - 2, or 0 if a cluster of `n` members is too small to produce that many
+    confirmations.
     """
     expected = int(mult) - 2
     return 0 if n - 2 < expected else max(expected, 0)
@@ -131,8 +133,8 @@ class Suspicion:
     def confirm(self, name: str) -> bool:
         """Count a confirmation by `name`; return whether it shortens the timeout.
 
-        Only such a confirmation is gossiped further. Repeats, and confirmations beyond `expected`,
-        change nothing.
+        Only a confirmation that shortens the timeout is gossiped further. A repeated confirmation
+        from the same member has no effect, and neither do confirmations beyond `expected`.
         """
         if len(self.confirmed_by) >= self.expected:
             return False
@@ -146,7 +148,7 @@ class Suspicion:
         self.expected = 0
 
     def evidence(self, health: int) -> Evidence:
-        """Return the suspicion as a record for events."""
+        """Return the current state of this suspicion as `Evidence` for an event."""
         return Evidence(
             suspected_by=self.suspected_by,
             confirmed_by=tuple(self.confirmed_by),

@@ -54,7 +54,7 @@ class Timers:
     def move(
         self, timer: Timer | None, at: float, action: Callable[[Any], None], argument: object = None
     ) -> Timer:
-        """Cancel one timer and arm another, in one step if the first was due next."""
+        """Cancel `timer` and arm a new timer, in one heap operation if `timer` is the earliest."""
         heap = self._heap
         if not heap or heap[0] is not timer or self._cancelled:
             self.cancel(timer)

@@ -68,7 +68,7 @@ class Sockets:
         self._outputs.append(SendDatagram(to, data))
 
     def open(self, stream: int, to: Address, timeout: float) -> bool:
-        """Open a stream; return False, because the driver reports the connection later."""
+        """Emit `OpenStream`, and return False because the stream is not connected yet."""
         self._outputs.append(OpenStream(stream, to, timeout))
         return False
 
@@ -148,7 +148,7 @@ class Messages:
     # --- sending -----------------------------------------------------------------------------
 
     def datagram(self, to: Address, data: bytes) -> None:
-        """Send a packet, unless a peer has supplied a destination that is not a name."""
+        """Send a packet to `(name, 0)`; drop and count a packet to any other kind of address."""
         name, port = to
         if port or not is_valid_name(name):
             self._core.stats.reject("bad-address")
@@ -161,12 +161,13 @@ class Messages:
         return True
 
     def send(self, stream: int, data: bytes, *, eof: bool) -> None:  # noqa: ARG002
-        """Send the request of a stream that this member opened, or record a response."""
+        """Send `data` as a request on an outbound stream; otherwise buffer `data` as a response."""
         request = self._requests.get(stream)
         if request is None:
             self._response.append(data)
             return
-        # The checksum distinguishes the requests of a member that restarts with the same seed.
+        # A member that restarts with the same random seed repeats its random IDs. The checksum
+        # keeps the IDs of different requests distinct.
         request.exchange = self._core.rng.getrandbits(64) ^ zlib.crc32(data)
         request.data = data
         self._awaited[request.to, request.exchange] = request
@@ -265,7 +266,7 @@ class Messages:
             streams.closed(request.stream)
 
     def _add(self, parts: _Parts, chunk: Chunk) -> bytes | None:
-        """Store a chunk; return all chunks joined once they are complete."""
+        """Store a chunk; return the concatenated data once all chunks have arrived, or None."""
         if parts.chunks and chunk.count != parts.count:
             raise DecodeError("bad-field", f"chunk count is {chunk.count}, expected {parts.count}")
         if chunk.index in parts.chunks:
@@ -282,7 +283,7 @@ class Messages:
         return b"".join(parts.chunks[index] for index in range(parts.count))
 
     def _expire(self) -> None:
-        """Discard the requests that their senders have stopped retransmitting."""
+        """Discard expired incomplete requests and expired cached responses."""
         now = self._core.now
         while self._incomplete and next(iter(self._incomplete.values())).expires <= now:
             self._buffered -= self._incomplete.popitem(last=False)[1].size

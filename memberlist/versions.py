@@ -1,9 +1,10 @@
 """Protocol versions: which members are compatible, and which features a peer supports.
 
-A member announces six bytes: the protocol's minimum, maximum and current version, then the
-application's. Protocol version 1 is the base. Version 2 adds encryption version 1 and a port in the
-indirect ping. Version 3 adds stream pings, version 4 adds nacks, and version 5 adds checksums.
-Features depend on the maximum version, not on the current version.
+A member announces six bytes: the minimum, maximum and current protocol version, followed by the
+same three versions of the application. Protocol version 1 is the base. Version 2 adds encryption
+version 1 and a port in the indirect ping. Version 3 adds stream pings, version 4 adds nacks, and
+version 5 adds checksums. The features that a peer supports depend on its maximum version, not on
+its current version.
 
 Source: memberlist `memberlist.go` (`verifyProtocol`).
 """
@@ -21,7 +22,7 @@ _SIZE: Final = 6
 
 
 def verify_protocol(alive: Iterable[bytes], everyone: Iterable[bytes]) -> str | None:
-    """Return why the members of both sides are incompatible, or None if they are compatible.
+    """Return why the members on the two sides of a push/pull are incompatible, or None.
 
     The version ranges of the alive members must overlap. The current version of every member,
     including dead members, must be within the overlap. The rule applies to the protocol version and
@@ -31,9 +32,9 @@ def verify_protocol(alive: Iterable[bytes], everyone: Iterable[bytes]) -> str | 
     stop all state exchanges in the cluster.
 
     Args:
-        alive: Distinct versions of alive members of both sides.
-        everyone: Distinct versions of all members of both sides. In both arguments, versions of
-            fewer than six bytes are ignored.
+        alive: The distinct `Node.versions` values of the alive members on both sides.
+        everyone: The distinct `Node.versions` values of all members on both sides. In both
+            arguments, values of fewer than six bytes are ignored.
 
     Returns:
         An explanation, or None if the members are compatible.

@@ -6,30 +6,31 @@ memberlist calls. Every Shoal state machine follows this contract:
 
 1. *Inputs* change state, take `now` as their last positional argument and return None or a
    handle. *Queries* are pure. `poll` pops one output.
-2. After every input, or a batch of them, call `poll` until it returns None. Polling late delays
+2. After every input, or a batch of inputs, call `poll` until it returns None. Polling late delays
    outputs but never loses them.
 3. Then sleep until `next_timeout` and call `handle_timeout`: an early call does nothing, and a late
    call fires each timer once.
 4. `now` is in seconds on any monotonic clock; if `now` decreases, the highest earlier value is used
    instead.
 5. The same arguments, seed and inputs give the same outputs, byte for byte.
-6. Effects (`Broadcast`, `SendReply`, `UpdateMeta`, `ChangeKeyring`, `Reconnect`, `Rejoin`,
-   `LeaveMembership`, `Remember`) are for the combined state machine or driver and may fail;
-   everything else is an event for the application.
+6. The caller executes the *effects*, which may fail: `Broadcast`, `SendReply`, `UpdateMeta`,
+   `ChangeKeyring`, `Reconnect`, `Rejoin`, `LeaveMembership` and `Remember`. Every other output is
+   an *event* for the application.
 7. Input from a peer never raises: it is either processed, or dropped with an event and a counter.
 8. An invalid call raises before any state has changed.
 9. Every queue has a named limit in `Config`.
 10. Inputs are ignored after `shutdown`, after a lost name conflict, and between `Left` and
     `rejoin`.
 
-`serfevents.serfevents` has all inputs and queries, and `serfevents.outputs` has the outputs. Each
-Serf feature has its own modules, which share `core`: `user_events`, `queries` (outgoing) and
-`answers` (incoming), `membership` and `roster`, `keys` and `rotation`, and `conflict`.
-`serfevents.wire` encodes the messages. `serfevents.expressions` implements the regular expressions
-of tag filters. `serfevents.snapshots` implements the file that stores the `records` of `Remember`.
-`serfevents.testing` is a simulator for your own code.
+`serfevents.serfevents` defines all inputs and read-only methods, and `serfevents.outputs` defines
+the outputs. Serf's features are implemented in `user_events`, `queries` (outgoing queries),
+`answers` (incoming queries), `membership`, `roster`, `keys`, `rotation` and `conflict`. These
+modules share the state in `core`. `serfevents.wire` encodes the messages. `serfevents.expressions`
+implements the regular expressions of tag filters. `serfevents.snapshots` implements the snapshot
+file, which stores the record of each `Remember` effect. `serfevents.testing` is a simulator for
+your own code.
 
-One member's event reaches another member, with the gossip delivered by hand:
+In this example, member `a` fires an event, and the code passes the broadcast to member `b`:
 
 >>> import random
 >>> from serfevents import Broadcast, SerfEvents, UserEventReceived

@@ -44,11 +44,11 @@ from serfevents.wire.messages import (
 _QUERY: Final = Kind.QUERY
 _QUERY_RESPONSE: Final = bytes([MessageType.QUERY_RESPONSE])
 
-#: The lowest memberlist protocol of members that relay responses.
+#: The lowest memberlist protocol version that a member must support to relay responses.
 RELAY_PROTOCOL: Final = 5
 
-#: Maximum size of a relayed response, unless the local limit is larger: the responding member
-#: may be configured for larger responses than this member is.
+#: Maximum size of a relayed response, unless the local `query_response_size_limit` is larger. The
+#: responding member may be configured for larger responses than this member is.
 RELAYED_SIZE_MAX: Final = 2048
 
 NEW: Final = "new"
@@ -58,7 +58,7 @@ FULL: Final = "query-buffer-full"
 
 
 class QueryBuffer:
-    """The queries seen within the window of the newest Lamport times.
+    """The IDs of the queries with the most recent Lamport times, for duplicate detection.
 
     Attributes:
         ltime_min: Queries with an earlier Lamport time are too old. The value never decreases.
@@ -80,7 +80,7 @@ class QueryBuffer:
         Args:
             ltime: The query's Lamport time.
             id: The query's ID.
-            time: The time of the local query clock, which has witnessed `ltime`.
+            time: The local query clock, which the caller must already have advanced past `ltime`.
         """
         if ltime < self.ltime_min or ltime < time - self._times:
             return TOO_OLD
@@ -100,7 +100,10 @@ class QueryBuffer:
         return NEW
 
     def _make_room(self, ltime: int) -> bool:
-        """Evict the oldest eighth of the times before `ltime`; return whether there is room now."""
+        """Evict the oldest queries before `ltime`; return whether there is room for one more.
+
+        Eviction continues until an eighth of the buffer is free.
+        """
         goal = self._ids_max - self._ids_max // 8 - 1
         older = sorted((at, index) for index, (at, _) in self._slots.items() if at < ltime)
         for time, index in older:
@@ -116,7 +119,7 @@ class QueryBuffer:
 
 
 class _Pending:
-    """A query that may still be answered."""
+    """A received query to which this member may still respond."""
 
     __slots__ = ("answered", "deadline", "query")
 
@@ -152,7 +155,7 @@ class Answers:
 
     @property
     def pending_count(self) -> int:
-        """The number of queries that can still be answered."""
+        """The number of received queries that are stored so that this member can respond."""
         return len(self._pending)
 
     def receive(self, payload: bytes, source: Source) -> bool:
@@ -186,7 +189,7 @@ class Answers:
         self._process(query, None)
 
     def _process(self, query: Query, source: Source) -> None:
-        """Acknowledge and report a new query, or answer it if it is internal."""
+        """Acknowledge and report a query if it selects this member; handle an internal query."""
         core = self._core
         count_name(core.stats.query_names, query.name, core.config.counted_names_max)
         core.stats.queries += 1
@@ -321,7 +324,7 @@ class Answers:
         entry = self._roster.get(asker)
         return [entry] if entry is not None and entry.status is ALIVE else []
 
-    # --- answers of others -------------------------------------------------------------------
+    # --- responses of other members ----------------------------------------------------------
 
     def relay(self, payload: bytes, source: Source) -> bool:
         """Relay another member's response to a known member.
@@ -357,7 +360,7 @@ class Answers:
         return self.queries.receive(message, source)
 
     def _reachable(self, name: str, address: Address | None) -> Address | None:
-        """Return the address in a message, or the name if members have no addresses."""
+        """Return `address`, or `(name, 0)` if members are addressed by name."""
         if self._own().member.address[1]:
             return address
         return (name, 0) if name else None

@@ -24,8 +24,8 @@ def check_type(value: object, kind: type[Any], what: str) -> None:
 def own_stream(rng: Random, name: str) -> Random:
     """Return a member's own random generator, seeded from the caller's generator and the name.
 
-    Otherwise members with equal seeds would choose equal ids for their queries, and one query would
-    look like a duplicate of the other.
+    Without the name, members with equal seeds would choose equal IDs for their queries, and one
+    query would be dropped as a duplicate of the other.
     """
     check_type(rng, Random, "rng")
     return Random(f"{rng.getrandbits(64):x} {name}".encode("utf-8", "surrogateescape"))
@@ -54,7 +54,7 @@ def check_name(name: str) -> str:
 
 
 def check_keys(keys: object) -> None:
-    """Reject a plain list of keys: keys change, so the argument must be a function."""
+    """Reject `keys` unless it is None or a function; a list could not reflect key changes."""
     if keys is not None and not callable(keys):
         raise TypeError(f"keys must be a function that returns them, not {type(keys).__name__}")
 

@@ -29,14 +29,15 @@ class _Slot:
 
 
 class Backlog:
-    """The broadcasts of one kind that are queued here or were recently gossiped.
+    """Tracks the user events, or the queries, that are queued locally or were recently gossiped.
 
     Args:
         window: The number of Lamport times in a member's duplicate-detection window.
 
     Attributes:
         queued: The Lamport time of each queued broadcast, by broadcast number, oldest first.
-        expired: Queued broadcasts that have left the window, and that no member would accept.
+        expired: The numbers of queued broadcasts whose Lamport time is now too old for any member
+            to accept.
     """
 
     __slots__ = ("_slots", "_window", "expired", "queued")
@@ -53,7 +54,7 @@ class Backlog:
         self.queued[number] = ltime
 
     def remove(self, number: int, settled_at: float) -> None:
-        """Record that a broadcast is no longer queued here."""
+        """Record that a broadcast is no longer queued, and is in flight until `settled_at`."""
         slot = self._slots[self.queued.pop(number) % self._window]
         if number in self.expired:
             del self.expired[number]
@@ -62,11 +63,11 @@ class Backlog:
             slot.settled_at = settled_at
 
     def seen(self, ltime: int, settled_at: float) -> None:
-        """Record that another member is still gossiping a message within the window."""
+        """Record that a peer still gossips a message of `ltime`, in flight until `settled_at`."""
         self._slot(ltime).settled_at = settled_at
 
     def has_room(self, ltime: int, now: float) -> bool:
-        """Return whether a new message at `ltime` would displace no message that is in flight."""
+        """Return whether a new message at `ltime` keeps all in-flight messages in the window."""
         slot = self._slots.get(ltime % self._window)
         if slot is None or slot.ltime != ltime - self._window:
             return True

@@ -1,7 +1,8 @@
 """Coalesce member changes and user events that occur in quick succession.
 
-This module owns the two coalescing rules and the coalescing window. The window closes after a
-quiescent period without arrivals, and at the latest one coalescing period after it opened.
+This module owns the coalescing rules for member changes and for user events, and the coalescing
+window. The window closes when nothing has arrived for the quiescent period, or when the coalescing
+period has passed since the window opened.
 
 Source: serf/coalesce.go, coalesce_member.go, coalesce_user.go.
 """
@@ -61,7 +62,7 @@ class Window:
 
 
 class MemberChanges:
-    """The newest change of each member, omitting a change that equals the last one reported."""
+    """Keeps each member's newest change; drops a repeated change unless it is an update."""
 
     __slots__ = ("_gathered", "_reported")
 
@@ -115,6 +116,6 @@ class NewestEvents:
             self._count += 1
 
     def flush(self) -> Iterable[UserEvent]:
-        """Return the events to report, by name in the order of arrival, and clear the buffer."""
+        """Return the buffered events, grouped by name in order of arrival, and clear the buffer."""
         newest, self._newest, self._count = self._newest, {}, 0
         return [event for events in newest.values() for event in events]

@@ -60,43 +60,47 @@ class Config:
             sent. Below version 4, there are no queries.
         gossip_interval: The gossip interval of the membership layer; query timeouts are multiples
             of this interval.
-        event_buffer: How many Lamport times of user events are remembered, for duplicate detection
-            and replay. A peer with a larger buffer may replay events that this member has
-            forgotten.
+        event_buffer: The number of most recent Lamport times whose user events are buffered, for
+            duplicate detection and replay. A peer with a larger buffer may replay events that this
+            member has already evicted.
         event_buffer_size_max: Maximum total size of the buffered events; the oldest events are
             evicted first.
-        query_buffer: How many Lamport times of queries are remembered, for duplicate detection.
-        query_ids_max: Maximum number of queries remembered, across all those Lamport times.
+        query_buffer: The number of most recent Lamport times whose queries are remembered, for
+            duplicate detection.
+        query_ids_max: Maximum total number of queries remembered for duplicate detection.
         user_event_size_limit: Maximum size of this member's user events. The limit applies to the
             name plus the payload, and also to the encoded message.
         query_size_limit: Maximum encoded size of this member's queries.
-        query_response_size_limit: Maximum encoded size of the responses that this member sends or
-            relays.
+        query_response_size_limit: Maximum encoded size of the responses that this member sends. For
+            the responses that it relays, the limit is this value or 2048, whichever is larger.
         query_timeout_mult: Default timeout of a query: `query_timeout_mult` x `gossip_interval` x
             ceil(log10(n + 1)).
         open_queries_max: Maximum number of this member's queries that await responses.
         pending_queries_max: Maximum number of received queries that await this member's response;
             the oldest queries are evicted first.
-        direct_query_max: Maximum number of recipients of a query that isn't broadcast.
+        direct_query_max: Maximum number of recipients of a query with `broadcast=False`.
         reap_interval: Interval between checks for failed and left members to remove.
         reconnect_interval: Interval between attempts to contact a failed member; 0 disables the
             attempts.
         reconnect_timeout: How long a failed member is remembered.
         tombstone_timeout: How long a member that left is remembered.
-        recent_intent_timeout: Lifetime of intents about members that are not known yet.
-        recent_intents_max: Maximum number of such intents; the oldest intents are evicted first.
+        recent_intent_timeout: How long a join or leave intent about an unknown member is stored.
+        recent_intents_max: Maximum number of stored intents about unknown members; the oldest
+            intents are evicted first.
         members_max: Maximum number of known members; the oldest failed or left members are evicted
             first.
         flap_timeout: A member that rejoins within this time after failing is counted as flapping.
         broadcast_timeout: Maximum time to wait for this member's leave intent to be sent.
-        leave_propagate_delay: Pause at the end of a leave, for the leave to propagate.
+        leave_propagate_delay: Time to wait at the end of a leave, so that the leave can propagate
+            through the cluster.
         queue_depth_max: Maximum number of queued broadcasts of one kind (intents, queries, events).
             At the limit, local messages are rejected and other members' messages are not forwarded.
-        queue_depth_min: If not 0, replaces `queue_depth_max`: the limit is then twice the number of
-            members, but at least this value.
+        queue_depth_min: If not 0, `queue_depth_max` is ignored, and the queue limit is the larger
+            of this value and twice the number of members.
         coalesce_period: Maximum time for which membership changes are coalesced; 0 reports each
             change immediately.
-        quiescent_period: Coalesced changes are reported earlier if nothing changed for this long.
+        quiescent_period: Coalesced changes are reported before `coalesce_period` ends if no change
+            has arrived for this long.
         user_coalesce_period: Like `coalesce_period`, for user events that allow coalescing.
         user_quiescent_period: Like `quiescent_period`, for user events that allow coalescing.
         coalesced_max: Maximum number of members, or of user events, in one coalescing window. At
@@ -104,10 +108,11 @@ class Config:
         name_conflict_vote: Whether a conflict over this member's name is resolved by a vote.
         remember_interval: Interval at which Lamport clocks that have advanced are emitted for the
             snapshot.
-        snapshot: Whether `Remember` is emitted at all.
+        snapshot: Whether to emit `Remember` effects, which carry the records for the snapshot file.
         state_size_max: Maximum size of a push/pull state that is merged.
-        ltime_jump_max: How far a Lamport time may be ahead of the local clock. Larger times are
-            rejected, because a few such times would exhaust every member's clock.
+        ltime_jump_max: Maximum amount by which a received Lamport time may exceed the local clock.
+            A message with a larger time is rejected, because a few such jumps would advance every
+            member's clock to its 64-bit maximum.
         recent_payloads_max: Number of recent payloads kept to detect duplicates without decoding.
         counted_names_max: Maximum number of event and query names with their own counter.
     """

@@ -3,8 +3,8 @@
 This module owns both sides of the vote. Each other member responds with the address that it has
 recorded for the name. This member keeps the name if a majority reports this member's address.
 
-Deviation: if no member responds, this member keeps its name. In Serf the member loses that vote, so
-a partition can shut down the members on both sides.
+Deviation: if no member responds, this member keeps its name. In Serf, a member that gets no
+responses loses the vote, so a partition can shut down both conflicting members.
 
 Source: serf/serf.go resolveNodeConflict, serf/internal_query.go handleConflict.
 """

@@ -43,12 +43,14 @@ class Core:
         event_clock: The Lamport clock of user events.
         query_clock: The Lamport clock of queries.
         leaving: Whether `leave` was called. A leaving member does not refute leave intents.
-        member_count: The number of known members, which determines the queue limits.
-        waiting: The kind of each broadcast that has not been reported as finished, by number.
-        backlogs: The events and the queries that are in flight.
-        own_broadcasts: The waiting events and queries that originate at this member.
-        finished_queries: The waiting queries for which this member expects no response: its own
-            finished queries, and the queries that it forwards.
+        member_count: The number of known members, which scales queue limits and gossip timeouts.
+        waiting: Maps each unfinished broadcast's number to the broadcast's kind.
+        backlogs: One `Backlog` for the user events in flight, and one for the queries in flight.
+        own_broadcasts: The numbers of the unfinished event and query broadcasts that originate at
+            this member.
+        finished_queries: The numbers of the unfinished query broadcasts for which this member
+            expects no response. These are its own finished queries, and the queries that it
+            forwards.
     """
 
     __slots__ = (
@@ -161,7 +163,7 @@ class Core:
             raise QueueFull(f"{_PLURAL[kind]} in flight", window)
 
     def rounds(self, count: int) -> float:
-        """Return the duration of `count` gossip rounds per factor of ten in cluster size."""
+        """Return the duration in seconds of `count` x ceil(log10(n + 1)) gossip rounds."""
         return count * self.config.gossip_interval * math.ceil(math.log10(self.member_count + 1))
 
     def still_gossiped(self, kind: Kind, ltime: int) -> None:
@@ -169,7 +171,7 @@ class Core:
         self.backlogs[kind].seen(ltime, self.now + self.rounds(SETTLE_ROUNDS))
 
     def pass_on(self, kind: Kind, payload: bytes, key: str | None = None, ltime: int = 0) -> None:
-        """Forward another member's payload unchanged, if there is room.
+        """Forward another member's payload unchanged, unless the queue for `kind` is full.
 
         Args:
             kind: The kind of the message.

@@ -5,8 +5,8 @@
 3. Leave the membership layer.
 4. Wait `leave_propagate_delay` for the leave to propagate.
 
-Source: serf/serf.go Leave. Deviation: Serf has no second step, and loses the events that it cannot
-send during the other steps.
+Source: serf/serf.go Leave. Deviation: Serf omits step 2, and loses the events that are still queued
+when the other steps end.
 """
 
 from __future__ import annotations
@@ -41,8 +41,8 @@ class Departure:
 
     Args:
         core: Clock, timers and outputs.
-        roster: The members.
-        membership: Declares the intent and the final status.
+        roster: The member table.
+        membership: Broadcasts the leave intent, and marks this member as left.
         finish: Stops the state machine.
     """
 
@@ -86,14 +86,14 @@ class Departure:
             self._leave_membership()
 
     def broadcast_finished(self, number: int) -> None:
-        """Continue if this was the last broadcast that the current step waits for."""
+        """Record a finished broadcast; start the next step if no awaited broadcast remains."""
         if number in self._awaited:
             del self._awaited[number]
             if not self._awaited:
                 self._next_step(None)
 
     def membership_left(self) -> None:
-        """Continue after the membership layer has left."""
+        """Start step 4, the propagation delay, after the membership layer has left."""
         if self._step is not _Step.MEMBERSHIP:
             return
         core = self._core

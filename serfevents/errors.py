@@ -1,7 +1,7 @@
 """The exceptions of the `serfevents` package.
 
-A command that raises has changed nothing. `DecodeError` is raised by the codec's functions only;
-inside the state machine, the error becomes a `PayloadRejected` event.
+An input that raises has not changed any state. Only the codec's functions raise `DecodeError` to
+their caller. The state machine converts that error to a `PayloadRejected` event.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class UnknownQuery(SerfEventsError):
     """The query is unknown, has already been answered, or has expired.
 
     Attributes:
-        query: The number that was given.
+        query: The query number that was passed to `respond`.
         reason: `unknown`, `answered`, `expired` or `received by another member`.
     """
 

@@ -1,8 +1,8 @@
 """Encryption keys: handling key queries for the local keyring, and querying all members.
 
-This module owns Serf's key queries on both sides. The combined state machine owns the keyring. Each
-change is emitted as `ChangeKeyring`, and the requesting member receives its response after
-`keyring_changed`.
+This module sends Serf's key queries and responds to them. The keyring itself belongs to the caller
+of `SerfEvents`. Each requested change is emitted as `ChangeKeyring`, and the response is sent after
+the caller has called `keyring_changed`.
 
 Source: serf/keymanager.go, serf/internal_query.go.
 """
@@ -60,7 +60,8 @@ class Keys:
         self._core = core
         self._answers = answers
         self._supply = supply
-        # The query that requested each change that awaits `keyring_changed`, oldest first.
+        # Maps the number of each pending `ChangeKeyring` to the number of the query that requested
+        # the change, oldest first.
         self._changes: OrderedDict[int, int] = OrderedDict()
         answers.internal[LIST_KEYS] = self._list
         for change in KeyChange:

@@ -1,7 +1,7 @@
 """Keys as text: standard base64, as Serf writes them in responses and files.
 
-Base64 is implemented here because the packages import only pure modules, and `base64` also has file
-I/O.
+Base64 is implemented here because this package imports only modules without I/O, and the standard
+`base64` module includes file I/O.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A Lamport clock: a counter that stays ahead of every time that it has witnessed.
+"""A Lamport clock: a counter that stays ahead of every time seen in a received message.
 
 This module is independent of messages. Source: Lamport, Time, Clocks, and the Ordering of Events in
 a Distributed System (1978); serf/lamport.go.
@@ -16,8 +16,8 @@ class LamportClock:
     """A logical clock.
 
     Attributes:
-        time: The time of the next message; 0 before the first increment. It never decreases, and
-            stops at `LTIME_MAX` (where Serf's wraps around to 0).
+        time: The Lamport time for the next message. The time never decreases. It stops at
+            `LTIME_MAX`, whereas Serf's clock wraps around to 0.
 
     >>> clock = LamportClock()
     >>> clock.increment(), clock.witness(41), clock.witness(30)

@@ -53,7 +53,7 @@ class Member:
         name: The member's name, which is unique in the cluster.
         address: The address at which the member is reachable.
         tags: The member's tags; read only.
-        status: See `Status`.
+        status: Whether the member is alive, is leaving, has left or has failed.
         versions: Six bytes: memberlist's minimum, maximum and current protocol version, then the
             same three for Serf.
     """
@@ -83,7 +83,7 @@ def is_valid_name(name: str) -> bool:
 
 @lru_cache(maxsize=4096)
 def pack_ip(host: str) -> bytes:
-    """Pack an IP address into 4 or 16 bytes. IPv4 always uses 4, because Serf compares bytes.
+    """Pack an IP into 4 or 16 bytes; IPv4 always takes 4, because Serf compares bytewise.
 
     Raises:
         ValueError: `host` is not an IP.

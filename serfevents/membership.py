@@ -1,15 +1,17 @@
 """Member statuses, derived from memberlist's events and the members' own intents.
 
-This module owns every change of a member's status. An intent takes effect if it has a later Lamport
-time than every known intent about the same member. Intents about unknown members are stored for a
-limited time. The module is independent of user events and queries.
+This module owns every change of a member's status. An intent is a gossiped message that announces a
+join or a leave. An intent takes effect if it has a later Lamport time than every known intent about
+the same member. Intents about unknown members are stored for a limited time. The module is
+independent of user events and queries.
 
 Deviations from Serf:
 - a member is marked as left when memberlist reports a leave, even without a leave intent;
 - if a join intent and a leave intent have the same Lamport time, the join wins regardless of
   arrival order, so that all members converge (`roster.Entry.evidence`);
-- pruning a member that is leaving arms a timer; Serf sleeps with its lock held;
-- if a peer's state lacks this member's newest intent, the intent is broadcast again.
+- pruning a member that is leaving arms a timer, whereas Serf sleeps with its lock held;
+- if a peer's state has a newer intent about this member than this member's own, this member
+  broadcasts a new join intent.
 
 Source: serf/serf.go handleNodeJoin, handleNodeLeave, handleNodeJoinIntent, handleNodeLeaveIntent,
 handlePrune, reap, reconnect; serf/delegate.go MergeRemoteState.
@@ -44,7 +46,7 @@ class _EarlyIntent:
 
     Attributes:
         ltime: The intent's Lamport time.
-        evidence: The intent's kind, as in `Entry.evidence`.
+        evidence: Whether the intent is a join or a leave, as bit flags like `Entry.evidence`.
         at: The arrival time, in seconds on the caller's clock.
     """
 
@@ -77,7 +79,7 @@ class Membership:
         self._window = Window(core, config.coalesce_period, config.quiescent_period, self.flush)
 
     def start(self) -> None:
-        """Begin the periodic work."""
+        """Start the timers that reap departed members and reconnect to failed members."""
         core = self._core
         core.timers.arm(core.now + core.config.reap_interval, self._reap)
         if core.config.reconnect_interval:
@@ -172,7 +174,7 @@ class Membership:
         self._changed(Change.LEAVE, entry.member)
 
     def _remember_gone(self, entry: Entry) -> None:
-        """Store and report that a member failed or left."""
+        """Record a member's departure time, update the snapshot, and notify the open queries."""
         core = self._core
         entry.gone_at = core.now
         core.remember(NotAlive(entry.member.name))
@@ -250,7 +252,8 @@ class Membership:
         if intent.ltime == entry.status_ltime and entry.evidence != HEARSAY:
             entry.evidence |= LEAVE
             return False
-        # Store the time even if the status is unchanged, or the intent would circulate forever.
+        # Store the intent's time even if the status is unchanged. Otherwise every copy of the
+        # intent would be treated as new, and forwarded forever.
         entry.status_ltime, entry.evidence = intent.ltime, LEAVE
         if entry.status is ALIVE:
             self._roster.set_status(entry, LEAVING)
@@ -291,12 +294,12 @@ class Membership:
         """Erase a member, but keep the time of its newest intent.
 
         Otherwise an older intent that is still in flight would be treated as a new intent about an
-        unknown member, and would replace the prune in the queues of members that forward it.
+        unknown member. Forwarding that intent would supersede the queued broadcast of the prune.
         """
         self._erase([entry])
         self._store_early(entry.member.name, entry.status_ltime, JOIN)
 
-    # --- our own intents ---------------------------------------------------------------------
+    # --- this member's intents ---------------------------------------------------------------
 
     def announce(self) -> None:
         """Broadcast a join intent that is newer than all known intents about this member."""
@@ -350,7 +353,7 @@ class Membership:
         be trusted either.
         """
         core = self._core
-        # The peer's clock is one ahead of its newest message.
+        # The peer's clock is one higher than the Lamport time of its newest message.
         if state.ltime and not core.witness(core.clock, state.ltime - 1, source):
             return
         ltimes = state.status_ltimes
@@ -388,12 +391,13 @@ class Membership:
     def _merge_left(self, name: str, ltime: int, source: Source) -> bool:
         """Apply another member's claim that a member left; return whether it is plausible.
 
-        The leave is applied one Lamport time later, because its intent may have the same time as
-        the known join.
+        The leave is applied with the Lamport time `ltime` + 1, because `ltime` may equal the time
+        of the known join intent, which would take precedence.
         """
         entry = self._roster.get(name)
         if entry is not None and entry.status is LEFT:
-            # Deviation: Serf lets the time grow with every exchange.
+            # Deviation: Serf increments the Lamport time in every exchange, even if the member is
+            # already marked as left.
             if not self._is_plausible(name, ltime, source):
                 return False
             entry.status_ltime = max(entry.status_ltime, ltime)
@@ -407,7 +411,7 @@ class Membership:
     # --- periodic work -----------------------------------------------------------------------
 
     def _reap(self, _: object) -> None:
-        """Remove long-departed members, and expired intents about unknown members."""
+        """Remove failed and left members after their timeouts, and expired buffered intents."""
         core, roster = self._core, self._roster
         config = core.config
         core.timers.arm(core.now + config.reap_interval, self._reap)
@@ -431,7 +435,10 @@ class Membership:
             self._early.popitem(last=False)
 
     def _reconnect(self, _: object) -> None:
-        """Occasionally contact a failed member; more failed members mean more attempts."""
+        """Emit `Reconnect` for a random failed member, in some of the calls.
+
+        The probability is the number of failed members divided by the number of active members.
+        """
         core, failed = self._core, self._roster.failed
         core.timers.arm(core.now + core.config.reconnect_interval, self._reconnect)
         if not failed or core.leaving:

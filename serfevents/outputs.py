@@ -1,7 +1,7 @@
 """The outputs of a `SerfEvents`: effects for the driver, events for the application.
 
-Effects are named in the imperative and may fail; events are named in the past tense. Both share one
-queue, in the order in which they occurred.
+Effects have imperative names, and may fail. Events have past-tense names. Effects and events share
+one queue, in the order in which they occurred.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Kind(Enum):
 
 @frozen
 class Broadcast:
-    """Gossip `payload` to all members, as memberlist's user message.
+    """Gossip `payload` to all members, for example with `Memberlist.broadcast`.
 
     Call `broadcast_finished(number)` once the broadcast has been sent often enough, superseded or
     dropped, so that the state machine can track the queue depth.
@@ -56,7 +56,7 @@ _PRIORITIES = {Kind.EVENT: 0, Kind.QUERY: 1, Kind.INTENT: 2}
 
 @frozen
 class SendReply:
-    """Send `payload` to one member directly, best effort, as memberlist's user message.
+    """Send `payload` directly to one member, as a best-effort memberlist user message.
 
     Attributes:
         to: The member's address.
@@ -103,7 +103,7 @@ class ChangeKeyring:
 
 @frozen
 class Reconnect:
-    """Try to reach a failed member with memberlist's `look_for`; no report is needed."""
+    """Try to reach a failed member with memberlist's `look_for`; do not report the result."""
 
     name: str
     address: Address
@@ -115,8 +115,8 @@ class Rejoin:
 
     Attributes:
         addresses: The addresses of the members that are alive in the snapshot, shuffled.
-        names: The members' names, in the same order. Ping these members by name first, because
-            another cluster may use an address by now.
+        names: The members' names, in the same order as `addresses`. Ping these members by name
+            before joining, because another cluster may now use an address.
     """
 
     addresses: tuple[Address, ...]
@@ -125,7 +125,10 @@ class Rejoin:
 
 @frozen
 class LeaveMembership:
-    """The leave intent was sent: call memberlist's `leave`, then `membership_left`."""
+    """Call memberlist's `leave`, and call `membership_left` when that leave is complete.
+
+    This effect is emitted after the leave intent was gossiped or timed out.
+    """
 
 
 @frozen
@@ -154,8 +157,9 @@ class MembersChanged:
 
     Attributes:
         change: The change.
-        members: The members' current records. There is exactly one unless changes are coalesced,
-            and there is always at least one.
+        members: The current records of the changed members. The tuple is never empty. It has
+            several records only if changes are coalesced, or if several members are reaped
+            together.
     """
 
     change: Change
@@ -204,7 +208,8 @@ class UserEventReceived:
     """A user event, from this or another member, was received for the first time.
 
     Attributes:
-        ltime: The event's Lamport time. One member's events usually arrive in this order.
+        ltime: The event's Lamport time. The events from one sender usually arrive in the order of
+            their Lamport times.
         name: The event's name.
         payload: The application's bytes.
         coalesce: Whether a receiver may deliver only the newest event with this name.
@@ -218,7 +223,9 @@ class UserEventReceived:
 
 @frozen
 class QueryReceived:
-    """A query for this member, from itself or another member, was received for the first time.
+    """A query that selects this member was received for the first time.
+
+    The query may have been sent by this member or by another member.
 
     Attributes:
         query: The query's local number; pass it to `respond(query, payload)`, at most once.
@@ -241,7 +248,7 @@ class QueryReceived:
 
 @frozen
 class QueryAcknowledged:
-    """A member acknowledged a query of this member; reported once for each member.
+    """A member acknowledged a query that this member sent; emitted once for each member.
 
     Attributes:
         query: The number that `query` returned.
@@ -254,7 +261,7 @@ class QueryAcknowledged:
 
 @frozen
 class QueryAnswered:
-    """A member responded to a query of this member; reported once for each member.
+    """A member responded to a query that this member sent; emitted once for each member.
 
     Attributes:
         query: The number that `query` returned.
@@ -269,7 +276,9 @@ class QueryAnswered:
 
 @frozen
 class QueryFinished:
-    """A query of this member has finished: all expected members responded, or it timed out.
+    """A query that this member sent has finished.
+
+    Either all expected members responded, the query timed out, or this member stopped.
 
     Attributes:
         query: The number that `query` returned.
@@ -294,12 +303,13 @@ class KeysAnswered:
     """A key operation has finished; the event contains the responses of the whole cluster.
 
     Attributes:
-        operation: The number that the command returned.
+        operation: The number that `install_key`, `use_key`, `remove_key` or `list_keys` returned.
         name: The operation: `install-key`, `use-key`, `remove-key` or `list-keys`.
-        members: The number of members.
+        members: The number of alive or leaving members when the operation started.
         responses: The number of members that responded.
         errors: The number of responses that report an error.
-        messages: Pairs of a member's name and its message, in the order of arrival.
+        messages: Pairs of a member's name and the error or informational message in its response,
+            in the order of arrival.
         keys: Pairs of a key (base64) and the number of members that have the key.
         primary_keys: Pairs of a key (base64) and the number of members that encrypt with the key.
     """
@@ -324,7 +334,7 @@ class KeysAnswered:
 
 
 class Stage(Enum):
-    """The next stage of a key rotation."""
+    """A stage of a key rotation. The stages run in the order in which they are listed."""
 
     INSTALL = "install"
     VERIFY_INSTALLED = "verify-installed"
@@ -342,8 +352,8 @@ class Rotation:
     Attributes:
         key: The new key, as raw bytes.
         stage: The next stage.
-        old_keys: The keys to remove, as raw bytes. They are known from the stage `VERIFY_INSTALLED`
-            onwards.
+        old_keys: The keys that remain to be removed, as raw bytes. The tuple is empty until the
+            stage `VERIFY_INSTALLED` has completed.
     """
 
     key: bytes
@@ -353,7 +363,10 @@ class Rotation:
 
 @frozen
 class RotationAdvanced:
-    """A rotation stage is complete on every member; `Stage.DONE` ends the rotation."""
+    """A rotation stage is complete on every member.
+
+    `rotation.stage` is the next stage, or `Stage.DONE` if the rotation has finished.
+    """
 
     rotation: Rotation
 
@@ -363,7 +376,7 @@ class RotationStopped:
     """A rotation stage failed. The rotation is paused until `rotate_keys(rotation)` resumes it.
 
     Attributes:
-        rotation: The progress from which to resume.
+        rotation: The progress so far; pass it to `rotate_keys` to run the rotation again.
         reason: The reason why the rotation stopped.
         result: The cluster's responses; None if no query was sent.
     """
@@ -373,7 +386,7 @@ class RotationStopped:
     result: KeysAnswered | None
 
 
-# --- events: ourselves, and what was refused -------------------------------------------------
+# --- events: this member, and rejected input -------------------------------------------------
 
 
 @frozen
@@ -386,7 +399,7 @@ class PayloadRejected:
     """A payload, or a part of one, was dropped.
 
     Attributes:
-        source: The sender, as it was passed to the input.
+        source: The `source` argument of the input that delivered the payload.
         reason: A stable identifier, also the key in `SerfEvents.stats.rejected`.
         detail: A human-readable explanation.
     """

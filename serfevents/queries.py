@@ -38,7 +38,8 @@ PING: Final = INTERNAL_PREFIX + "ping"
 #: IDs are non-negative 31-bit numbers, as Go's rand.Int31 generates them.
 ID_BITS: Final = 31
 
-#: The maximum number of responses from unexpected members, which joined during the query.
+#: The maximum number of unexpected members, such as members that joined during a query, whose
+#: responses to that query are accepted.
 _UNEXPECTED_MAX: Final = 64
 #: The number of finished queries that are remembered, to distinguish a late response from an
 #: invalid response.
@@ -48,12 +49,12 @@ _QUERY: Final = Kind.QUERY
 
 
 class _NoFilter(tuple[str, ...]):
-    """An empty tuple that is distinguishable from the caller's empty tuples."""
+    """An empty tuple that can be distinguished from an empty tuple passed by the caller."""
 
     __slots__ = ()
 
 
-#: The default of `nodes`. Like None, it selects every member.
+#: The default of the `nodes` argument of `SerfEvents.query`. Like None, it selects every member.
 NO_FILTER: Final = _NoFilter()
 
 
@@ -136,12 +137,12 @@ class _Open:
         return self.query.name != PING
 
     def expect(self, names: list[str]) -> None:
-        """Wait for these members."""
+        """Set the members whose acks and responses this query waits for."""
         self.expected = dict.fromkeys(names)
         self.missing = len(names) * (self.wants_ack + self.wants_response)
 
     def give_up(self, name: str) -> None:
-        """Stop waiting for a member that is gone."""
+        """Stop waiting for a member that has failed or left."""
         del self.expected[name]
         self.missing -= self.wants_ack and name not in self.acks
         self.missing -= self.wants_response and name not in self.responses
@@ -249,7 +250,7 @@ class Queries:
         return opened.number
 
     def _concerned(self, filters: tuple[bytes, ...]) -> dict[str, Address]:
-        """Return the active members that match, with their addresses. O(n)."""
+        """Return the alive or leaving members that match `filters`, with their addresses. O(n)."""
         matches = compile_filters(filters)
 
         def is_concerned(member: Member) -> bool:
@@ -266,7 +267,7 @@ class Queries:
             if is_active(entry) and is_concerned(entry.member)
         }
 
-    # --- answers -----------------------------------------------------------------------------
+    # --- responses ---------------------------------------------------------------------------
 
     def receive(self, payload: bytes, source: Source) -> bool:
         """Process a response; return whether it was new.
@@ -324,7 +325,7 @@ class Queries:
         return True
 
     def _has_room(self, opened: _Open, name: str, source: Source) -> bool:
-        """Return whether to accept a member's response; unexpected members are limited."""
+        """Return whether to accept a response from `name`; see `_UNEXPECTED_MAX` for the limit."""
         if name in opened.expected or name in opened.acks or name in opened.responses:
             return True
         if not opened.room:
@@ -341,7 +342,8 @@ class Queries:
                 self._finish_if_complete(opened)
 
     def _finish_if_complete(self, opened: _Open) -> None:
-        # If no member is expected, a member that is not known yet may still respond.
+        # A query that expects no members stays open until its timeout, because a member that is not
+        # known yet may still respond.
         if not opened.missing and opened.expected:
             self._finish(opened)
 
@@ -351,7 +353,8 @@ class Queries:
     def _finish(self, opened: _Open) -> None:
         key = opened.query.ltime, opened.query.id
         if self._open.pop(key, None) is None:
-            # An earlier timer of the same round has stopped the state machine and all queries.
+            # Another timer in the same `handle_timeout` call has already stopped the state machine
+            # and finished all queries.
             return
         self._core.timers.cancel(opened.timer)
         self._over.append(key)

@@ -1,8 +1,9 @@
 """The state that is persisted across restarts, as individual records.
 
-This module owns the records and their combined result (`Recovered`). The module is independent of
-files. The state machine emits `Remember(record)`, and snapshots/ converts records to and from lines
-of Serf's snapshot file. After a restart, the new state machine receives the recovered state.
+This module defines the records, and `Recovered`, the state that results from applying them in
+order. The module is independent of files. The state machine emits `Remember(record)`, and
+snapshots/ converts records to and from lines of Serf's snapshot file. After a restart, the new
+state machine receives the recovered state.
 
 Source: serf/snapshot.go.
 """
@@ -74,10 +75,11 @@ Record: TypeAlias = Alive | NotAlive | Clock | EventClock | QueryClock | Leave |
 
 @frozen
 class Recovered:
-    """The combined result of a snapshot's records; a state machine starts from it.
+    """The state that results from applying a snapshot's records; pass it to `SerfEvents`.
 
     Attributes:
-        alive: Members that were alive at the end, in the order in which they were first written.
+        alive: The members that the snapshot last recorded as alive, in the order in which they were
+            first written.
         clock: Newest Lamport time of membership intents; 0 if none is known.
         event_clock: The newest Lamport time of user events. Events up to this time are not
             delivered again.

@@ -45,7 +45,8 @@ class Entry:
         member: The record for the application; its status is changed by `Roster.set_status` only.
         meta: The member's encoded tags.
         status_ltime: Lamport time of the newest intent about the member.
-        evidence: The known intents with that Lamport time: `HEARSAY`, `LEAVE`, `JOIN` or both.
+        evidence: Bit flags for the intents known at `status_ltime`: `JOIN`, `LEAVE` or both.
+            `HEARSAY` (0) means that the time is known only from a peer's state.
         gone_at: When the member failed or left, in seconds on the caller's clock.
         index: The entry's index in the list used for random sampling.
         prune_timer: Armed while the member's pruning is pending.

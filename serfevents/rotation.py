@@ -1,9 +1,10 @@
 """Key rotation: replaces all encryption keys with one key, in verified stages.
 
-The stages are: install, verify, use, verify, remove, verify. The new key is used only once every
-member has it, and an old key is removed only once no member encrypts with it. A failed member may
-recover, so the rotation stops while any member is listed as failed. A stopped rotation reports its
-progress, and any member can run it again.
+The stages are: install the new key, make it the primary key, and remove the old keys. Each stage is
+followed by a verification. The new key is used only once every member has it, and an old key is
+removed only once no member encrypts with it. A failed member may recover and would be locked out,
+so the rotation stops while any member is listed as failed. A stopped rotation reports its progress,
+and any member can run the rotation again.
 
 Source: the procedure of Serf's and Consul's manuals (install, use, remove), with the checks that
 they leave to the operator.
@@ -53,7 +54,10 @@ class KeyRotation:
         return self._rotation
 
     def begin(self, rotation: Rotation) -> None:
-        """Run a rotation from its first stage, because members may have joined since it stopped.
+        """Run a rotation from its first stage.
+
+        A stopped rotation also restarts from the first stage, because members may have joined since
+        the rotation stopped.
 
         Raises:
             RotationRunning: Another rotation is in progress.

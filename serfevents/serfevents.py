@@ -67,14 +67,14 @@ from serfevents.wire.states import decode_state, encode_state
 
 _T = TypeVar("_T")
 
-#: Memberlist's protocol minimum, maximum and current version, unless `versions` are given.
+#: The default minimum, maximum and current memberlist protocol version in `versions`.
 MEMBERLIST_VERSIONS: Final = bytes((1, 5, 2))
 
 #: Maximum timeout of a query, in seconds.
 QUERY_TIMEOUT_MAX: Final = 86400.0
 
-#: The number of events that a member without peers keeps queued for its first peer. Older events
-#: reach that peer only through a state exchange, so that they do not delay new events.
+#: The number of most recent events that a member without peers keeps queued for its first peer.
+#: Older events reach that peer only through a state exchange, so that they do not delay new events.
 EVENTS_KEPT_ALONE: Final = 32
 
 _GOSSIPED: Final = (
@@ -86,7 +86,7 @@ _GOSSIPED: Final = (
 
 
 class SerfEvents:
-    """One member's state machine. Pass in received data, execute outputs, and handle timeouts.
+    """One member's Serf state machine; the caller supplies messages and time, and runs effects.
 
     Every input takes the caller's monotonic time in seconds as its last positional argument and
     queues outputs; `poll` returns them one by one. Options are keyword arguments.
@@ -100,7 +100,7 @@ class SerfEvents:
             One number from `rng`, together with the name, seeds the member's own generator, so
             members may have equal seeds.
         now: The current time.
-        tags: This member's tags; memberlist has to announce them as `meta`.
+        tags: This member's tags. Pass their encoding, the `meta` property, to memberlist.
         versions: Six bytes: memberlist's minimum, maximum and current protocol version, then the
             same three for Serf.
         keys: Returns the keyring, primary key first; None if there is no encryption. The function
@@ -110,8 +110,8 @@ class SerfEvents:
             the member and the configured timeout, and returns seconds.
 
     Raises:
-        ValueError, TypeError: An argument is out of its range.
-        PayloadTooLarge: `tags` exceed their limit.
+        ValueError, TypeError: An argument is out of range or has the wrong type.
+        PayloadTooLarge: The encoded `tags` exceed 512 bytes.
     """
 
     def __init__(
@@ -223,7 +223,10 @@ class SerfEvents:
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """All members in order of arrival, including this one and failed or left members. O(n)."""
+        """All known members, including this member and failed or left members, oldest first.
+
+        Complexity: O(n).
+        """
         return tuple(entry.member for entry in self._roster)
 
     def member(self, name: str) -> Member | None:
@@ -242,7 +245,7 @@ class SerfEvents:
         return encode_state(state)
 
     def statistics(self) -> dict[str, str]:
-        """Return the events layer's values from `serf info`, with Serf's names."""
+        """Return the statistics that `serf info` shows for this layer, under Serf's names."""
         core, roster = self._core, self._roster
         values = {
             "members": len(roster),
@@ -280,10 +283,11 @@ class SerfEvents:
 
     @property
     def obsolete_broadcasts(self) -> tuple[int, ...]:
-        """Numbers of queued broadcasts to cancel; report each with `broadcast_finished`.
+        """The numbers of the queued broadcasts that the caller should cancel.
 
-        A message is obsolete if it is too old for any member to accept. While this member has no
-        peers, finished queries and all but the newest events are obsolete too.
+        Call `broadcast_finished` for each cancelled broadcast. A broadcast is obsolete if it is too
+        old for any member to accept. While this member has no peers, finished queries are obsolete
+        too, and so are all but the newest `EVENTS_KEPT_ALONE` events unless a join is in progress.
         """
         core = self._core
         events, queries = core.backlogs[Kind.EVENT], core.backlogs[Kind.QUERY]
@@ -377,7 +381,7 @@ class SerfEvents:
 
     def _merge_events(self, state: PushPull, source: str | Address | None, *, join: bool) -> None:
         core = self._core
-        # The peer's clock is one ahead of its newest message.
+        # The peer's clock is one higher than the Lamport time of its newest message.
         if state.event_ltime:
             core.witness(core.event_clock, state.event_ltime - 1, source)
         if state.query_ltime:
@@ -442,7 +446,10 @@ class SerfEvents:
             self._joins += 1
 
     def join_ended(self, contacted: int, now: float) -> None:
-        """Report the number of seeds reached; if at least one, broadcast a join intent."""
+        """Report that a join has ended after reaching `contacted` seeds.
+
+        If at least one seed was reached, this member broadcasts a join intent.
+        """
         if not self._enter(now):
             return
         self._ignore_old = False
@@ -468,7 +475,8 @@ class SerfEvents:
         Raises:
             PayloadTooLarge: The event exceeds `config.user_event_size_limit`.
             QueueFull: Too many events are in flight; try again after some gossip rounds.
-            NotRunning: This member has left, or its leave is too far advanced to send the event.
+            NotRunning: This member has stopped, or is leaving and has finished gossiping its leave
+                intent.
         """
         self._require_running()
         if not self._departure.accepts_events:
@@ -508,12 +516,12 @@ class SerfEvents:
             now: The current time.
             nodes: Names of the members to query; None for all members. An empty collection also
                 selects all members, as in Serf, and causes a `FutureWarning`.
-            tags: Expressions by tag name (RE2, unanchored). A member must match all the
-                expressions.
+            tags: Regular expressions (RE2 syntax, unanchored) by tag name. A member is selected
+                only if each of these tags matches its expression.
             ack: Whether members should acknowledge the query.
             relay_factor: The number of additional members, 0 to 255, that relay each response.
-            timeout: Seconds for which members can respond; by default
-                `default_query_timeout(members, ...)`.
+            timeout: Seconds for which members can respond. None selects the `default_query_timeout`
+                property.
             broadcast: Whether the query is gossiped. If false, it is sent directly to at most
                 `config.direct_query_max` matching members, which do not forward it.
         """
@@ -547,8 +555,8 @@ class SerfEvents:
         """Respond to a query, once.
 
         Args:
-            query: The `QueryReceived` event. Its number, `event.query`, is accepted too, but a
-                number from another member cannot be detected.
+            query: The `QueryReceived` event, or its number `event.query`. Only with the event can
+                this method detect that the query was received by another member.
             payload: The response.
             now: The current time.
 
@@ -573,7 +581,7 @@ class SerfEvents:
         self._core.emit(UpdateMeta(meta))
 
     def leave(self, now: float) -> None:
-        """Leave gracefully, after sending the events and queries that were accepted.
+        """Leave gracefully, after gossiping this member's queued events and queries.
 
         Outputs: a `Broadcast`, then `LeaveMembership`, and finally `Left`.
         """
@@ -582,7 +590,7 @@ class SerfEvents:
         self._departure.begin()
 
     def rejoin(self, now: float) -> None:
-        """Rejoin after a `leave`, using the same object; also call memberlist's `rejoin`."""
+        """Rejoin the cluster after a `leave`. The caller must also call memberlist's `rejoin`."""
         if self._shut_down:
             raise NotRunning("this member was shut down")
         core = self._core
@@ -704,7 +712,7 @@ class SerfEvents:
         return not self._over
 
     def _at(self, now: float, act: Callable[[], _T]) -> _T:
-        """Call `act` at the given time; restore the clock if `act` raises."""
+        """Advance the clock to `now` and call `act`; undo the advance if the call is rejected."""
         before = self._core.now
         self._advance(now)
         try:

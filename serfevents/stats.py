@@ -15,7 +15,8 @@ class Stats:
     Attributes:
         messages_received: Payloads received. `bytes_received` counts their size.
         messages_sent: Payloads sent, both broadcasts and replies. `bytes_sent` counts their size.
-        duplicates: Payloads that contained nothing new; gossip delivers each payload many times.
+        duplicates: Received payloads that were already known. Gossip delivers each payload many
+            times.
         events: User events delivered. `event_names` counts them by name.
         queries: Queries received for the first time. `query_names` counts them by name.
         query_acks: Acknowledgements of this member's queries; `query_duplicate_acks` counts
@@ -28,7 +29,7 @@ class Stats:
             `member_reap` count the other kinds of change.
         member_flap: Members that rejoined within `Config.flap_timeout` after failing.
         refutations: Leave intents about this member that this member refuted.
-        rejected: Payloads, and parts of them, that were rejected, by reason.
+        rejected: The number of rejected payloads, or parts of payloads, for each reason.
     """
 
     messages_received: int = 0

@@ -55,7 +55,7 @@ def encode_tags(tags: Mapping[str, str], protocol_version: int) -> bytes:
 
 @lru_cache(maxsize=16384)
 def decode_tags(meta: bytes) -> Mapping[str, str]:
-    r"""Return the read-only tags in `meta`; for corrupt data, the tags before the corruption.
+    r"""Decode `meta` into read-only tags; if it is corrupt, return the tags read so far.
 
     >>> dict(decode_tags(b"web")), dict(decode_tags(b"\xff\x82\xa1a\xa1b\xa1c"))
     ({'role': 'web'}, {'a': 'b'})

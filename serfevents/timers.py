@@ -30,7 +30,10 @@ class Timers:
         return len(self._heap) - self._cancelled
 
     def arm(self, at: float, action: Callable[[Any], None], argument: object = None) -> Timer:
-        """Schedule `action` and `argument` for `pop_due` at `at`; return a handle for `cancel`."""
+        """Schedule `action` and `argument` at time `at`; return a handle for `cancel`.
+
+        `pop_due` returns the pair once the time has come.
+        """
         self._count += 1
         timer: Timer = [at, self._count, action, argument]
         heapq.heappush(self._heap, timer)

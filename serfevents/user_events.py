@@ -47,7 +47,7 @@ class _Slot:
 
 
 class EventBuffer:
-    """The events of the newest Lamport times.
+    """The user events with the most recent Lamport times, for duplicate detection and replay.
 
     Attributes:
         ltime_min: Events before this Lamport time are rejected as too old. The value never
@@ -73,7 +73,8 @@ class EventBuffer:
 
         Args:
             event: The event.
-            time: The time of the local event clock, which has witnessed the event.
+            time: The local event clock, which the caller must already have advanced past the
+                event's Lamport time.
         """
         ltime = event.ltime
         if ltime < self.ltime_min or ltime < time - self._times:
@@ -82,8 +83,8 @@ class EventBuffer:
         slot = self._slots.get(index)
         key = event.name, event.payload
         if slot is None or slot.ltime != ltime:
-            # Every Lamport time in the window has its own slot, so the time that occupies this slot
-            # is too old.
+            # Every Lamport time in the window has its own slot, so any other time in this slot is
+            # outside the window.
             if slot is not None:
                 self._drop(index)
             slot = None
@@ -110,7 +111,10 @@ class EventBuffer:
         return found
 
     def _make_room(self, cost: int, ltime: int) -> bool:
-        """Evict the oldest eighth of the times before `ltime`; return whether there is room now."""
+        """Evict the oldest events before `ltime`; return whether `cost` more bytes fit now.
+
+        Eviction continues until `cost` bytes, and at least an eighth of the buffer, are free.
+        """
         goal = self.size_max - max(cost, self.size_max // 8)
         oldest = sorted((slot.ltime, index) for index, slot in self._slots.items())
         for time, index in oldest:
@@ -197,8 +201,9 @@ class UserEvents:
         if outcome is DUPLICATE:
             core.stats.duplicates += 1
             core.still_gossiped(_EVENT, event.ltime)
-            # Deviation: Serf does not forward an event that a state exchange delivered first, so
-            # the gossip of a long burst loses the redundancy that it depends on.
+            # Deviation: Serf does not forward an event that first arrived in a state exchange.
+            # During a long burst, each such event is then gossiped by fewer members, and may be
+            # lost.
             if self.buffer.take_replayed(event):
                 core.pass_on(_EVENT, payload, ltime=event.ltime)
         else:

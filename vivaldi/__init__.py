@@ -4,23 +4,24 @@ A node sends its coordinate with every response, and measures the round trip tim
 requests. From these samples alone `Client` adjusts the coordinate until distances between
 coordinates predict round trip times, even to peers that were never measured.
 
-The package is pure, synchronous and deterministic. It has no sockets, clock or queue; the same
-constructor arguments, seed and samples give bit-identical results. Each object has a single owner,
-and the package makes no callbacks. A peer's sample is either used or rejected with
-`SampleRejected`.
+The package is pure, synchronous and deterministic, and has no sockets, clock or queue. The same
+constructor arguments, seed and samples give bit-identical results. The objects are not thread-safe,
+and make no callbacks. A peer's sample is either used or rejected with `SampleRejected`.
 
 - `Client` with `Config()` is accurate, stable and resistant to false coordinates. With
   `Config.serf()`, its results are bit-identical to Serf's, for use in Serf or Consul pools. The two
   profiles accept each other's coordinates.
-- `Coordinate`: immutable by convention; `encode` and `decode` use Serf's ping payload.
+- `Coordinate`: a node's position; treat it as immutable. `encode` and `decode` convert it to and
+  from Serf's ping payload.
 - `Peers`: sorts peers and datacenters by distance, and finds the peers within a given distance.
-- `Publisher`: decides when a coordinate has changed enough to be sent to a directory.
+- `Publisher`: decides when a coordinate has changed enough to be stored in a service catalog.
 - `Memory`: the state to persist across restarts.
 - `vivaldi.testing`: latency models, a simulation loop and error statistics.
 
-The model has limits. Real networks violate the triangle inequality (79 % of PlanetLab's pairs have
-a shorter detour), and a path through a proxy measures only the proxy. An estimate does not indicate
-whether a peer is reachable. `Client.interval_to` returns a confidence band for an estimate.
+The model has limits. Real networks violate the triangle inequality: for 79 % of the node pairs in
+the PlanetLab data set, a path through a third node is faster than the direct path. A sample taken
+through a proxy measures only the time to the proxy. An estimate does not indicate whether a peer is
+reachable. `Client.interval_to` returns a confidence band for an estimate.
 
 >>> from random import Random
 >>> from vivaldi import Client, Coordinate

@@ -1,7 +1,8 @@
 """The Vivaldi client, which updates one node's coordinate from round trip time samples.
 
-This module owns the counters and the checks that both profiles share; the update rules do the
-arithmetic. The client does not store other peers' coordinates; use `Peers` for that.
+This module owns the counters and the checks that both profiles share. The update rules in
+steady_rule.py and serf_rule.py compute the new coordinate. The client does not store peers'
+coordinates; use `Peers` for that.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ from vivaldi.stats import Stats
 from vivaldi.steady_rule import SteadyRule, check_ranges
 
 BAND_FACTOR = 1.6
-"""Half-width of the band in multiples of the error: it covers four fifths of PlanetLab's pairs."""
+"""Half-width of the confidence band, in multiples of the error estimate.
+
+With this factor, the band contains the true RTT for 80 % of the pairs in the PlanetLab data set.
+"""
 
 
 class Client:
@@ -32,7 +36,8 @@ class Client:
 
     Args:
         config: Profile and parameters.
-        rng: Chooses the direction in which nodes at the same position move apart; one per client.
+        rng: Chooses the direction in which nodes at the same position move apart. Give each client
+            a separate generator.
 
     >>> client = Client(Config(dimensions=2), rng=Random(7))
     >>> peer = Coordinate((0.03, 0.04), error=0.2, height=0.001)
@@ -60,7 +65,7 @@ class Client:
 
     @property
     def working(self) -> Coordinate:
-        """The coordinate before averaging; in Serf's profile it equals `coordinate`."""
+        """The coordinate before averaging over time; in Serf's profile it equals `coordinate`."""
         return self._rule.working
 
     @property
@@ -79,8 +84,8 @@ class Client:
     def interval_to(self, other: Coordinate) -> Interval:
         """Return the estimated round trip time with its confidence band.
 
-        The band covers the true round trip time of at least four fifths of the pairs on PlanetLab.
-        It does not indicate whether the peer can be reached.
+        In the PlanetLab data set, the band contains the true round trip time for at least 80 % of
+        the node pairs. The band does not indicate whether the peer can be reached.
 
         Args:
             other: The coordinate of a peer. An out-of-range error estimate is treated as the
@@ -154,7 +159,7 @@ class Client:
         self._rule.replace(coordinate)
 
     def _check_own(self, own: Coordinate, check_fields: Callable[[Coordinate], None]) -> None:
-        """Raise `InvalidCoordinate` and count the rejection, unless `own` is valid locally."""
+        """Validate a new local coordinate; count and raise `InvalidCoordinate` if it is invalid."""
         try:
             self._check_space(own)
             check_fields(own)
@@ -173,9 +178,10 @@ class Client:
     def restore(self, memory: Memory, *, age: float) -> None:
         """Restore the state that `export` returned before a restart.
 
-        The ranges are checked by the default profile's rules, even in Serf's profile. The
-        coordinate's confidence is then capped, and decreases with its age, so that a bad state does
-        not survive restarts. Round trip times that are too old are dropped.
+        The saved coordinate must pass the default profile's range checks, even in Serf's profile.
+        Its error estimate is raised to at least 0.3, and grows by 0.1 per hour of `age`, so that
+        new samples quickly correct a bad coordinate. The saved round trip times are dropped if
+        `age` exceeds one hour.
 
         Args:
             memory: The result of `export`.
@@ -188,7 +194,8 @@ class Client:
         if not isinstance(memory, Memory):
             raise TypeError(f"memory must be a Memory, not {type(memory).__name__}")
         younger = aged(memory, age=age, error_max=self.config.error_max)
-        # Check before ageing, because the confidence cap would hide an out-of-range error.
+        # Check the saved coordinate and not the aged one, because `aged` clamps an out-of-range
+        # error.
         self._check_own(memory.coordinate, partial(check_ranges, config=self.config))
         self._rule.replace(younger.coordinate)
         self._rule.filters.restore(younger.round_trips, self.config.rtt_max)

@@ -21,43 +21,45 @@ class Profile(Enum):
 class Config:
     """Parameters of one client; `Config()` is the default profile, `Config.serf()` is Serf's.
 
-    All nodes of a space need the same `dimensions`, and should have the same `error_max` and
-    `rtt_max`, because each node rejects coordinates beyond its own bounds (see `SteadyRule`). Nodes
-    with different profiles interoperate. The constants of the default profile were chosen by
+    A space is a set of nodes whose coordinates are comparable, such as one LAN pool. All nodes of a
+    space must have the same `dimensions`. They should have the same `error_max` and `rtt_max`,
+    because each node rejects coordinates beyond its own bounds (see `SteadyRule`). Nodes with
+    different profiles interoperate. The constants of the default profile were chosen by
     measurement.
 
     Attributes:
         profile: The update rule.
         dimensions: Length of the vector; 1 to 64. Serf: 8.
-        error_max: The error of a node without samples, which is also the upper bound for the local
-            error and for peers' errors; 0.1 to 1000. Serf: 1.5.
+        error_max: The initial error estimate of a node, and the upper bound for local and peer
+            error estimates; 0.1 to 1000. Serf: 1.5.
         error_step: Weight of a sample in the moving average of the error (ce in the paper);
             0 < ce <= 1. Serf: 0.25.
-        position_step: Largest fraction of a sample's residual by which a node moves (cc in the
-            paper); 0 < cc <= 1. Serf: 0.25.
+        position_step: The maximum step towards a sample, as a fraction of the residual (measured
+            RTT minus estimated RTT). The paper calls it cc; 0 < cc <= 1. Serf: 0.25.
         height_min: The minimum height, in seconds; >= 0. Serf: 10 microseconds.
         filter_window: The number of round trip times stored per peer; 0 to 1024, and 0 means no
             filter. Serf: 3.
-        filter_percentile: The percentile of those times that the filter returns; 0 <= percentile <
-            1. Serf: 0.5.
+        filter_percentile: The percentile of a peer's stored round trip times that is used as the
+            sample; 0 <= percentile < 1. Serf: 0.5.
         rtt_max: The maximum round trip time in seconds, from a millisecond to a million seconds.
             Longer round trips are rejected, and so are larger heights and adjustments from peers.
             Serf: 10.
         peers_max: The maximum number of peers whose round trip times are stored; 1 to 2**30. Serf:
             no bound.
-        space: Tag of the space, such as "lan" or "wan"; coordinates of other spaces are rejected.
+        space: The name of the space, such as "lan" or "wan". Coordinates of other spaces are
+            rejected.
         clock_resolution: The resolution of the clock that measures round trips, in seconds; from a
             nanosecond to rtt_max. Shorter round trips are rounded up to this value. Default profile
             only.
-        averaging: Fraction by which the published coordinate moves towards the working coordinate
-            in steady state; 0 < averaging <= 1. Default profile only.
-        centring: Fraction of each peer's position that is subtracted from the local position, which
-            keeps the centroid of all nodes at the origin; 0 <= centring < 0.05. The effective value
-            is at most a twentieth of `position_step`. Default profile only.
+        averaging: The minimum fraction of the way that `Client.coordinate` moves towards
+            `Client.working` in each update; 0 < averaging <= 1. Default profile only.
+        centring: Fraction of the peer's position that each update subtracts from the local
+            position, which keeps the centroid of all nodes at the origin; 0 <= centring < 0.05. The
+            effective value is at most a twentieth of `position_step`. Default profile only.
         adjustment_window: Number of residuals averaged for the adjustment term; 0 to 1024, and 0
             means no adjustment. Serf profile only. Serf: 20.
-        gravity_rho: The scale of the gravity towards the origin, in seconds; > 0. Serf profile
-            only. Serf: 150.
+        gravity_rho: Each update pulls the coordinate towards the origin by (distance from the
+            origin / `gravity_rho`) squared. In seconds; > 0. Serf profile only. Serf: 150.
 
     Raises:
         ValueError: A field is out of its range, or `profile` or `space` has the wrong type; the
@@ -86,7 +88,7 @@ class Config:
         """Return the parameters of Serf and Consul agents.
 
         Args:
-            space: Tag of the space.
+            space: The name of the space, such as "lan" or "wan".
             dimensions: Length of the vector; Serf agents always use 8.
 
         Raises:
@@ -114,7 +116,8 @@ class Config:
         _check("profile", self.profile, isinstance(self.profile, Profile), "a Profile")
         _check("space", self.space, isinstance(self.space, str), "a string")
         # The upper bounds keep every product in an update finite. The lower bounds are far above
-        # the error and the distance at which the default profile stops (`ERROR_MIN`, `SAME_PLACE`).
+        # the smallest error and distance that the default profile handles (`ERROR_MIN`,
+        # `SAME_PLACE`).
         _check(
             "error_max", self.error_max, 0.1 <= self.error_max <= 1e3, "at least 0.1, at most 1000"
         )

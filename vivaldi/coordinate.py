@@ -22,10 +22,10 @@ PING_VERSION = 1
 """First byte of the payload that Serf puts into the acknowledgement of a ping."""
 
 DIMENSIONS_MAX = 64
-"""More dimensions than this are rejected when decoding and in `Config`; Serf uses 8."""
+"""The maximum number of dimensions in a decoded coordinate or a `Config`; Serf uses 8."""
 
 PAYLOAD_BYTES_MAX = 2048
-"""A longer payload is not a coordinate: 64 dimensions take 630 bytes."""
+"""The maximum size of a payload to decode; a coordinate with 64 dimensions takes 630 bytes."""
 
 
 def check_coordinate(value: object, what: str) -> None:
@@ -59,10 +59,11 @@ class Coordinate:
         vector: The Euclidean part, in seconds, as a tuple of length `dimensions`.
         error: The node's estimate of its own error, as a fraction of the round trip time; 0.0 is
             perfect, and a node without samples has 1.5.
-        adjustment: Seconds added to each distance; may be negative (Serf's profile only).
+        adjustment: Seconds added to each distance estimate; may be negative. Only Serf's profile
+            produces a non-zero adjustment.
         height: The latency of the node's access link to the network core, in seconds; > 0.
-        space: Tag of the space, such as "lan" or "wan"; the tag is never sent. Distances exist only
-            within one space.
+        space: The name of the space, such as "lan" or "wan", which is not sent to peers. Distances
+            are defined only between coordinates of the same space.
     """
 
     __slots__ = ("adjustment", "error", "height", "space", "vector")
@@ -182,7 +183,7 @@ class Coordinate:
         Args:
             payload: The bytes from `encode` or from a Serf agent; at most `PAYLOAD_BYTES_MAX`
                 bytes.
-            space: Tag of the space that the peer belongs to; the payload does not contain the tag.
+            space: The name of the peer's space, which the payload does not contain.
 
         Raises:
             DecodeError: The payload is empty, has another version, or is not a coordinate.
@@ -193,9 +194,9 @@ class Coordinate:
             raise DecodeError(f"the ping version is {payload[0]}, not {PING_VERSION}")
         if len(payload) > PAYLOAD_BYTES_MAX:
             raise DecodeError(f"the payload is longer than {PAYLOAD_BYTES_MAX} bytes")
-        # The bound also limits the number of items that a list or map may declare. Without the
-        # bound, msgpack allocates memory for a hundred million items at each of hundreds of nested
-        # headers.
+        # `max_buffer_size` also limits the number of items that a list or map may declare. Without
+        # that limit, msgpack would allocate memory for a hundred million items at each of hundreds
+        # of nested headers.
         unpacker = msgpack.Unpacker(raw=False, max_buffer_size=PAYLOAD_BYTES_MAX)
         unpacker.feed(payload[1:])
         try:

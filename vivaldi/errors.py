@@ -10,7 +10,7 @@ from enum import Enum
 
 
 class Rejection(Enum):
-    """Why a sample from a peer was rejected; the counters in `Stats` have the same names."""
+    """Why a sample or a coordinate was rejected; these values are the keys of `Stats.rejected`."""
 
     SPACE = "coordinate of another space"
     DIMENSIONS = "coordinate of another number of dimensions"

@@ -67,7 +67,7 @@ class LatencyFilters:
             self._samples[peer] = [rtt]
             return rtt
         if self._is_median_of_three and len(samples) == 3:
-            # This fast path for Serf's full filter takes a third of the time of sorting.
+            # This fast path for Serf's median of three takes a third of the time of sorting.
             _, a, b = samples
             samples[0], samples[1], samples[2] = a, b, rtt
             if a > b:

@@ -18,12 +18,12 @@ from typing import Final, TypeAlias
 
 __all__ = ["read_table"]
 
-#: Missing pairs are None here, so that two parses of a string can be compared.
+#: A missing pair is None and not `nan`, so that two parses of the same text can compare equal.
 _Row: TypeAlias = list[float | None]
 _Cells: TypeAlias = list[tuple[int, list[str]]]
 
-# Spreadsheets write errors such as #N/A into cells that they cannot compute. These errors are not
-# comments.
+# Matches the start of a comment line. Spreadsheet error values such as #N/A also start with `#`,
+# but are not comments.
 _COMMENT: Final = re.compile(
     r"%|//|#(?!(?:N/A|REF!|VALUE!|DIV/0!|NAME\?|NUM!|NULL!))", re.IGNORECASE
 )
@@ -37,7 +37,7 @@ _GROUPING: Final = "' \u00a0\u2009\u202f\u2019"
 
 
 def _numbers(decimal: str, other: str) -> re.Pattern[str]:
-    """Return the pattern of numbers with one of the two decimal signs."""
+    """Return the regex for numbers with the decimal sign `decimal`; `other` groups thousands."""
     grouped = f"[1-9][0-9]{{0,2}}(?:[{other}{_GROUPING}][0-9]{{3}})+"
     digits = f"(?:{grouped}|[0-9]+)"
     return re.compile(
@@ -53,7 +53,7 @@ _UNGROUPED: Final = {
 
 
 def read_table(text: str) -> tuple[tuple[tuple[float, ...], ...], tuple[str, ...]]:
-    r"""Return the rows of a square matrix, `nan` for missing pairs, and the names of its nodes.
+    r"""Parse a square matrix; return its rows (`nan` for missing pairs) and its node names.
 
     Raises:
         ValueError: `text` is not a square matrix of at least two nodes, contains values that are
@@ -119,7 +119,7 @@ def _read_filled(lines: Sequence[tuple[int, str]]) -> tuple[list[_Row], tuple[st
 
 
 def _read_marked(lines: Sequence[tuple[int, str]]) -> tuple[list[_Row], tuple[str, ...]]:
-    """Return the rows and names, if only one choice of separator and decimal sign fits."""
+    """Try each separator and decimal sign; return the rows and names if the results agree."""
     found: list[tuple[list[_Row], tuple[str, ...]]] = []
     faults: list[ValueError] = []
     for separator, decimal in product(_separators(lines), ".,"):
@@ -166,7 +166,7 @@ def _split(lines: Sequence[tuple[int, str]], separator: str) -> _Cells:
 
 
 def _square(table: _Cells, decimal: str) -> tuple[list[_Row], tuple[str, ...]]:
-    """Return the numbers of a table without its names, and the names."""
+    """Split a table into its matrix of times and its node names."""
     header = _header(table, decimal)
     body = table if header is None else table[1:]
     size = len(body)

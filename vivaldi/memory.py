@@ -1,9 +1,10 @@
 """The state that a node persists across restarts: its coordinate and recent round trip times.
 
 Serf stopped writing coordinates into its snapshot (serf #489), because a bad coordinate survived
-every restart. Three rules prevent that problem here. A restored coordinate must be within its
-ranges. Its confidence is capped at the confidence of a node with a few samples. Its confidence also
-decreases with age.
+every restart. Three rules prevent that problem here. Every field of a restored coordinate must be
+within its valid range. The coordinate's error estimate is raised to at least `ERROR_RESTORED_MIN`,
+so that new samples can correct the coordinate. The error estimate also grows with the age of the
+saved state.
 """
 
 from __future__ import annotations
@@ -17,21 +18,21 @@ from vivaldi.coordinate import Coordinate, number
 from vivaldi.errors import DecodeError
 
 FORMAT_VERSION = 1
-"""Version of what `Memory.to_json` returns.
+"""The version of the format that `Memory.to_json` returns.
 
-New keys that older releases may ignore do not change the version. A change that they must not
-ignore increments it, and older releases then reject the state. State without a version has version
-1.
+Adding a key that older releases can safely ignore does not change the version. Any other format
+change increments the version, and older releases then reject the saved state. A saved state without
+a `Version` key is read as version 1.
 """
 
 ERROR_RESTORED_MIN = 0.3
-"""Minimum error of a restored coordinate; about ten samples confirm or correct it."""
+"""Minimum error of a restored coordinate; about ten samples confirm or correct the position."""
 
 ERROR_PER_HOUR = 0.1
-"""Error that a coordinate gains per hour without samples."""
+"""The amount added to a saved coordinate's error estimate for each hour since the export."""
 
 ROUND_TRIPS_AGE_MAX = 3600.0
-"""Seconds after which remembered round trip times no longer predict the next one."""
+"""The maximum age in seconds of a saved state whose round trip times are still restored."""
 
 
 @attrs.frozen
@@ -39,7 +40,7 @@ class Memory:
     """The persisted state of one client: plain data, which the caller may store in any way.
 
     Attributes:
-        coordinate: The coordinate that was published.
+        coordinate: The value of `Client.coordinate` at the time of the export.
         round_trips: Peers in the order they became known, each with its recent round trip
             times in seconds, oldest first.
     """
@@ -61,8 +62,8 @@ class Memory:
         """Return the state in a mapping that `to_json` returned.
 
         Raises:
-            DecodeError: `fields` is not such a mapping, or comes from a later version. The values
-                are checked by `Client.restore`.
+            DecodeError: `fields` is not such a mapping, or has a newer format version. This method
+                does not check value ranges; `Client.restore` does.
         """
         if not isinstance(fields, Mapping) or not isinstance(fields.get("Space"), str):
             raise DecodeError("saved state must be a map of Coordinate, Space and RoundTrips")

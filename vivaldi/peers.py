@@ -24,7 +24,7 @@ class Peers:
     coordinate has an infinite distance.
 
     Args:
-        space: Tag of the space that all coordinates belong to.
+        space: The name of the space that all coordinates belong to.
         dimensions: Length of the coordinates' vectors.
 
     Memory: about 200 bytes per peer in addition to its coordinate, until `remove`.
@@ -78,7 +78,8 @@ class Peers:
             raise InvalidCoordinate(Rejection.DIMENSIONS)
         if not coordinate.is_finite:
             raise InvalidCoordinate(Rejection.NOT_FINITE)
-        # Otherwise a peer with a false negative height would rank first, below zero seconds.
+        # Otherwise a peer that reports a negative height could rank first, with a negative
+        # distance.
         if coordinate.height < 0.0:
             raise InvalidCoordinate(Rejection.HEIGHT_RANGE)
 
@@ -151,10 +152,10 @@ class Peers:
         return [pair for pair in self.rank(origin) if pair[1] <= rtt and pair[1] < inf]
 
     def datacenters(self, origin: Coordinate, *, own: str | None = None) -> list[tuple[str, float]]:
-        """Return the datacenters by the median distance of their peers, as Consul does.
+        """Return the datacenters sorted by the median distance of their peers, as Consul does.
 
         The upper median is used. Peers without a coordinate are ignored, and a datacenter that has
-        only such peers comes last. Names break ties.
+        only such peers comes last. Datacenters with equal distances are sorted by name.
 
         Args:
             origin: The coordinate from which distances are measured.

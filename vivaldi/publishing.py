@@ -1,11 +1,11 @@
 """Decide when a coordinate has changed enough to be published.
 
-To publish a coordinate means to send it to a directory, such as Consul's catalog. Peers receive
-`Client.coordinate` with each response in any case.
+To publish a coordinate means to store it in a service catalog, such as Consul's. Independently of
+publishing, peers receive the current `Client.coordinate` with each response.
 
 This module owns the coordinate that was last published and the rule that decides whether a change
-is significant. Gossiping every update costs a cluster more than the coordinates are worth (consul
-#5874, consul-esm #214).
+is significant. Publishing every update would put too much load on a cluster (consul #5874,
+consul-esm #214).
 
 Source: Ledlie (2006), application-level coordinates; the thresholds are Shoal's own.
 """
@@ -20,10 +20,12 @@ from vivaldi.coordinate import Coordinate
 class Publisher:
     """Decides for one node which of its coordinates to publish.
 
-    A coordinate is published in two cases. The first is a move (vector, height and adjustment
-    together) that exceeds both `distance_min` and `share` of the coordinate's norm. The norm is the
-    typical distance to other nodes, because the default profile keeps the centroid at the origin.
-    The second case is a change of the error by more than 0.05 plus half of the published error.
+    The first coordinate is always published, and so is a coordinate of a different space. Other
+    coordinates are published in two cases. In the first case, the combined movement of vector,
+    height and adjustment exceeds both `distance_min` and `share` times the last published
+    coordinate's norm. The norm approximates the typical distance to other nodes, because the
+    default profile keeps the centroid at the origin. In the second case, the error has changed by
+    more than 0.05 plus half of the published error.
 
     Args:
         share: The movement threshold as a fraction of the norm; > 0. Unpublished movement adds at

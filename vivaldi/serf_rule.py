@@ -1,7 +1,9 @@
 """Serf's update rule, bit for bit; `Config.serf()` selects it.
 
-The steps are: filter, spring, adjustment, gravity and reset. The rule keeps Serf's weaknesses too,
-because a node among Serf agents should behave like them. `SteadyRule` is the better rule.
+An update filters the RTT, applies the spring force, updates the adjustment, applies gravity, and
+resets a coordinate that is no longer finite. The rule keeps Serf's weaknesses too, because a node
+in a pool of Serf agents should behave like those agents. `SteadyRule` is more accurate and more
+stable.
 
 Deviation: a filter of size 0 panics in Serf; this rule uses the newest sample. Deviation: the
 filters of at most `Config.peers_max` peers are kept; Serf keeps them until a peer is forgotten.
@@ -30,10 +32,10 @@ FLOOR = 1e-6
 """Minimum round trip time in seconds, and minimum sum of two errors."""
 
 NANOSECONDS_END = float(1 << 63)
-"""Distances of so many nanoseconds overflow Serf's durations (on amd64) to `OVERFLOWN`."""
+"""A distance of at least this many nanoseconds overflows a Go duration to `OVERFLOWN` (amd64)."""
 
 OVERFLOWN = -9223372036.0 - 0.854775808
-"""Seconds in the most negative duration."""
+"""The most negative Go duration, in seconds."""
 
 blank: Callable[[type[Coordinate]], Coordinate] = object.__new__
 """Creates a coordinate without `__init__`, which would take a fortieth of an update's time."""
@@ -56,12 +58,13 @@ class SerfRule:
         self._error_step = config.error_step
         self._position_step = config.position_step
         self._height_min = config.height_min
-        # Serf's window is a ring buffer: the residuals of this pass, then the residuals of the
-        # previous pass. Invariant: len(newer) + len(older) == Config.adjustment_window; older is
-        # empty only if there is no window.
+        # Serf's adjustment window is a ring buffer. `_newer` has the residuals written since the
+        # buffer last wrapped around, and `_older` has the remaining residuals. Invariant: their
+        # lengths add up to `Config.adjustment_window`, and `_older` is empty only if that window is
+        # 0.
         self._newer: list[float] = []
         self._older = [0.0] * config.adjustment_window
-        # Invariant: sum of `newer`, added from the left.
+        # Invariant: the sum of `_newer`, added from left to right.
         self._newer_sum = 0.0
         self._divisor = 2.0 * config.adjustment_window
 
@@ -82,15 +85,15 @@ class SerfRule:
             raise InvalidCoordinate(Rejection.NOT_FINITE)
 
     def replace(self, coordinate: Coordinate) -> None:
-        """Replace the coordinate with one that has been validated."""
+        """Replace the coordinate. The caller must already have validated `coordinate`."""
         self.coordinate = coordinate
 
     def update(self, peer: str, other: Coordinate, rtt: float) -> Coordinate:
         """Apply one sample of the same space and dimensions, and return the new coordinate.
 
-        This is `_update_any` unrolled for eight dimensions and for samples that trigger none of its
-        guards. It gives identical bits in half the time. Up to three assignments in one statement
-        are as fast as separate statements; more would build a tuple.
+        This method is `_update_any`, unrolled for eight dimensions and for samples that need no
+        special case. It gives bit-identical results in half the time. Each statement assigns at
+        most three variables, because CPython would build a tuple for more.
         """
         own = self.coordinate
         if len(other.vector) != 8:
@@ -245,7 +248,8 @@ def added_in_order(values: list[float], start: float) -> float:
     return start
 
 
-# Up to Python 3.11, `sum` does exactly this and is faster. Later versions compensate for rounding.
+# Up to Python 3.11, `sum` equals `added_in_order` and is faster. From 3.12, `sum` compensates for
+# rounding errors, so its result would differ from Serf's.
 added: Callable[[list[float], float], float] = (
     sum if sum([1e100, 1.0, -1e100]) == 0.0 else added_in_order
 )

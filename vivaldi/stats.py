@@ -15,7 +15,8 @@ class Stats:
         updates: The number of accepted samples.
         zero_rtts: Samples accepted with a round trip time of exactly zero.
         resets: The number of times that the local coordinate became invalid and was reset.
-        rejected: Samples and coordinates rejected, by reason; every reason is present.
+        rejected: The number of rejected samples and coordinates for each `Rejection`. Every reason
+            is a key, even if its count is 0.
     """
 
     updates: int = 0

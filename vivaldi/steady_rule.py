@@ -1,23 +1,27 @@
 """The default update rule: accurate, stable, and resistant to false coordinates.
 
-It differs from Serf's rule, and from the paper, in ways that measurements justify (`python -m
-tests.benchmarks.vivaldi_figures` prints them):
+Samples move a *working* coordinate, and peers receive a smoothed *published* coordinate. A sample's
+*residual* is the difference between the measured and the estimated round trip time (RTT). The
+*typical* RTT is the moving average of this node's samples. The rule differs from Serf's rule and
+from the paper in the following ways; `python -m tests.benchmarks.vivaldi_figures` prints the
+measurements that justify them:
 
-1. A step is weighted by the ratio of typical to sampled round trip time, so that relative errors
-   shrink and near peers, which applications usually select, have more weight than distant peers.
-2. Vector and height move together so that the estimate changes by exactly the force
+1. Each step is weighted by the typical RTT divided by the sampled RTT. This reduces relative
+   errors, and gives more weight to nearby peers, which applications usually select.
+2. Vector and height move together, so that the estimate changes by exactly the spring force
    (the vector-with-height norm of the paper, section 5.4).
-3. A sample gets less weight, or none, if its residual is many times larger than the local error
-   explains. Its residual is measured against sampled plus typical round trip time, because near
-   peers would otherwise be distrusted. A node with an error of `LOST` or more trusts all samples,
-   so that it recovers after it was pulled off position or its network has changed.
+3. A sample gets little or no weight if its residual is many times larger than the local error
+   estimate predicts. For this test, the residual is divided by the sum of the sampled and the
+   typical RTT, because samples from nearby peers would otherwise get too little weight. A node with
+   an error of `LOST` or more gives all samples full weight, so that it recovers after false samples
+   or a network change.
 4. A peer's fields are checked for sign and range, and an error below `CLAIM_MIN` is raised to
    `CLAIM_MIN`.
 5. The published coordinate is a moving average of the working coordinate. The average moves quickly
    while the error is large or samples are few.
-6. A small share of each trusted peer's position is subtracted, which holds the centroid of
-   all nodes at the origin. Nothing else pulls towards the origin, as that would shrink
-   distances.
+6. If a sample has more than half of the full weight, a small fraction of the peer's position is
+   subtracted from the local position. This *centring* keeps the centroid of all nodes at the
+   origin. There is no other pull towards the origin, because such a pull would shrink distances.
 
 Invariants: all fields are finite, errors are within [ERROR_MIN, error_max], heights are within
 [height_min, rtt_max], and the vector is no longer than `REACH` times rtt_max. One sample moves the
@@ -47,52 +51,59 @@ from vivaldi.vectors import (
 )
 
 ERROR_MIN = 0.005
-"""Lower bound of our own error: a node with zero error would never move again."""
+"""Lower bound of the local error estimate; a node with zero error would never move again."""
 
 CLAIM_MIN = 0.05
-"""A peer that claims a smaller error is treated as if it claimed this one."""
+"""A peer's reported error is raised to at least this value."""
 
 WRONG_MAX = 2.0
-"""Upper bound of the relative error that one sample can bring into the moving average."""
+"""Upper bound of one sample's relative error, before it is averaged into the local error."""
 
 NEAR_MAX = 3.0
-"""Upper bound of the ratio of typical to sampled round trip time as a weight of a step."""
+"""Upper bound of the step weight that favours nearby peers: typical RTT / sampled RTT."""
 
 DOUBT_SCALE = 2.0
-"""Residuals of this many times our own error are trusted by half."""
+"""A sample gets half weight if its relative residual is this many times the local error."""
 
 DOUBT_ERROR_MIN = 0.15
-"""Minimum value of our own error in the formula of trust."""
+"""When a sample's weight is computed, the local error is raised to at least this value."""
 
 DOUBT_MIN = 0.3
-"""Minimum weight with which a sample that is not trusted still enters the error."""
+"""The minimum weight of a sample in the update of the local error, even for an outlier."""
 
 LOST = 1.0
-"""A node with this error or more, or with two thirds of error_max, trusts all samples equally."""
+"""A node gives all samples full weight if its error is at least this or 2/3 of `error_max`."""
 
 STEP_MIN, STEP_MAX = 0.25, 0.8
-"""Bounds of the step, which equals our own error between them."""
+"""Bounds of the base step size, which is the local error clamped to this range."""
 
 TYPICAL_SHARE = 0.1
 """Weight of a sample in the moving average of round trip times."""
 
 REACH = 4.0
-"""Vectors longer than this many times rtt_max are rejected; our own is reset."""
+"""The maximum length of a vector, in multiples of `rtt_max`.
+
+A peer's longer vector is rejected. If the local vector becomes longer, the coordinate is reset.
+"""
 
 FOLLOWED_SAMPLES = 20
-"""The published coordinate's maximum step is this value divided by the sample count.
+"""Limits how fast the published coordinate follows the working coordinate.
 
-The step is a fraction of the way to the working coordinate; samples count from the start.
+Each update moves the published coordinate by a fraction of the way. That fraction is at most this
+value divided by the sample count, but never less than `Config.averaging`.
 """
 
 SAMPLES_MAX = 400
-"""Samples since the start are counted up to here; while lost, each subtracts `FOLLOWED_SAMPLES`."""
+"""The upper limit of the sample count.
+
+While the local error is at least `LOST`, each sample reduces the count by `FOLLOWED_SAMPLES`.
+"""
 
 SETTLED = 0.1
-"""Below this error, centring weakens in proportion, so that it does not bias exact estimates."""
+"""Below this local error, centring weakens quadratically, to avoid biasing exact estimates."""
 
 CENTRING_REACH = 10.0
-"""Peers farther from the origin than this many round trips count less in centring."""
+"""Centring is scaled down for a peer that is more than this many RTTs from the origin."""
 
 
 def check_ranges(other: Coordinate, config: Config) -> None:
@@ -124,7 +135,8 @@ class SteadyRule:
         self._stats = stats
         self._vector_max = REACH * config.rtt_max
         self._lost = min(LOST, config.error_max * 2.0 / 3.0)
-        # Invariant: a step and centring together stay within position_step, see CENTRING_REACH.
+        # Invariant: a step and the centring together move the node by at most `position_step`; see
+        # `CENTRING_REACH`.
         self._centring = min(config.centring, config.position_step / (2.0 * CENTRING_REACH))
         self._step_max = config.position_step - CENTRING_REACH * self._centring
         self._reset()
@@ -144,11 +156,11 @@ class SteadyRule:
 
     @property
     def working(self) -> Coordinate:
-        """The working coordinate, which samples update and the published coordinate follows."""
+        """The working coordinate. Samples move it, and the published coordinate follows it."""
         return Coordinate(self._vector, self._error, 0.0, self._height, self._config.space)
 
     def replace(self, coordinate: Coordinate) -> None:
-        """Replace the coordinate with one that has been validated."""
+        """Replace the coordinate. The caller must already have validated `coordinate`."""
         self._vector = coordinate.vector
         self._height = max(coordinate.height, self._config.height_min)
         self._error = max(coordinate.error, ERROR_MIN)
@@ -212,7 +224,7 @@ class SteadyRule:
         """Return the fraction of a peer's position to subtract, to keep the centroid at the origin.
 
         Args:
-            outlying: Seconds from the origin to the peer.
+            outlying: The peer's distance from the origin, in seconds.
             larger: The larger of the round trip time and the estimate, in seconds.
         """
         pull = self._centring
@@ -226,12 +238,14 @@ class SteadyRule:
     def _learn(
         self, other_error: float, rtt: float, residual: float, typical: float
     ) -> tuple[float, float]:
-        """Update the local error; return the fraction of the residual to move by, and the trust.
+        """Update the local error; return the step as a fraction of the residual, and the trust.
+
+        The trust is the sample's weight, from 0 for an outlier to 1.
 
         Args:
-            other_error: The peer's error; within its range.
+            other_error: The peer's error estimate, which the caller has already validated.
             rtt: The round trip time in seconds; > 0.
-            residual: Seconds between round trip time and estimate, >= 0.
+            residual: The absolute difference between the RTT and the estimate, in seconds.
             typical: The moving average of round trip times in seconds; > 0.
         """
         config = self._config

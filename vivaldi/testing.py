@@ -103,9 +103,10 @@ class Jittered:
 
     Attributes:
         model: The model without noise; it supplies the true round trip times.
-        jitter: Mean of an exponential delay, as a share of the round trip time; >= 0.
-        spikes: Share of round trips that take ten times as long; 0 to 1.
-        loss: Share of round trips that get no response; 0 to 1.
+        jitter: The mean of an exponentially distributed extra delay, as a fraction of the round
+            trip time; >= 0.
+        spikes: The fraction of round trips that take ten times as long; 0 to 1.
+        loss: The fraction of round trips that get no response; 0 to 1.
     """
 
     model: LatencyModel
@@ -137,7 +138,7 @@ class Stream:
     Args:
         slices: Square matrices of equal size, in seconds, with `nan` for unmeasured pairs. Both
             directions of a link are used.
-        rounds: The number of rounds that each slice lasts; >= 1.
+        rounds: The number of simulation rounds for which each matrix is used; >= 1.
     """
 
     def __init__(self, slices: Sequence[Sequence[Sequence[float]]], *, rounds: int = 10) -> None:
@@ -155,7 +156,7 @@ class Stream:
         return self._medians.get((min(i, j), max(i, j)), 0.0)
 
     def sample(self, i: int, j: int, turn: int, rng: Random) -> float | None:  # noqa: ARG002 - the protocol's
-        """Return the measurement of the slice that round `turn` falls into, None if missing."""
+        """Return the RTT from the matrix that is in use in round `turn`; None if it is missing."""
         rtt = self.slices[turn // self.rounds % len(self.slices)][i][j]
         return None if isnan(rtt) else rtt
 
@@ -170,12 +171,13 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
     r"""Return the square matrix of round trips written in `text`, a row per line.
 
     Args:
-        text: The numbers, or the bytes of a file with them (UTF-8, UTF-16, compressed with gzip).
-            White space, commas, semicolons or tabs separate them; decimal commas, comments (`#`)
-            and names in the first row and column are supported. A missing pair is -1, `nan`, `inf`,
-            `NA` or an empty cell.
-        unit: Seconds per unit of the numbers.
-        check_unit: Reject numbers that are unlikely to be milliseconds, if `unit` is 0.001.
+        text: The matrix as a string, or as the bytes of a file (UTF-8 or UTF-16, optionally
+            compressed with gzip). White space, commas, semicolons or tabs separate the numbers.
+            Decimal commas, comments (`#`) and names in the first row and column are supported. A
+            missing pair is -1, `nan`, `inf`, `NA` or an empty cell.
+        unit: The unit of the numbers, in seconds; the default means milliseconds.
+        check_unit: Whether to reject a matrix whose values are all below 1, or whose median is
+            above 3000. The check applies only if `unit` is 0.001.
 
     Raises:
         ValueError: `text` is not a square matrix of times, or is ambiguous; the message names the
@@ -234,7 +236,10 @@ def grid(side: int, spacing: float) -> Matrix:
 
 
 def clusters(sizes: Sequence[int], *, inside: float, across: float) -> Matrix:
-    """Return groups of nodes: `inside` seconds within a group, `across` between two groups."""
+    """Return a model with an RTT of `inside` within each group and `across` between groups.
+
+    `sizes` has the number of nodes in each group. Both RTTs are in seconds.
+    """
     group = [k for k, size in enumerate(sizes) for _ in range(size)]
     return Matrix(
         tuple(
@@ -256,7 +261,7 @@ def circle_with_height(nodes: int, radius: float) -> Matrix:
 
 
 def random_matrix(nodes: int, mean: float, deviation: float, rng: Random) -> Matrix:
-    """Return normally distributed round trip times without any geometry, at least 0."""
+    """Return a model with independent, normally distributed RTTs; negative values become 0."""
     rows = [[0.0] * nodes for _ in range(nodes)]
     for i in range(nodes):
         for j in range(i + 1, nodes):
@@ -294,7 +299,7 @@ def internet(nodes: int, rng: Random) -> Matrix:
     rows = [[0.0] * nodes for _ in range(nodes)]
     for i in range(nodes):
         for j in range(i + 1, nodes):
-            # The chord approximates the arc; pairs at the far side of the earth get detours.
+            # The chord approximates the great-circle arc, and underestimates it for distant pairs.
             cable = dist(places[i], places[j]) * 6371.0 / 66.0e3
             rows[i][j] = rows[j][i] = cable * rng.uniform(1.0, 1.3) + access[i] + access[j]
     return Matrix(tuple([tuple(row) for row in rows]), tuple(labels))
@@ -318,14 +323,15 @@ def drift(side: float) -> tuple[Matrix, tuple[tuple[float, float], ...]]:
 
 
 class Simulation:
-    """Nodes that sample each other, one random peer per node and round, as Serf's tests do.
+    """Simulates nodes that each sample one random peer per round, as in Serf's tests.
 
     Args:
         model: The latency model.
-        make: Returns the client of a node; seed each client differently.
+        make: Returns the `Client` for a node index. Seed each client differently.
         rng: Chooses peers and drives the model's noise.
         nodes: The number of the model's nodes to use; None means all.
-        liars: Maps a node to the false coordinate that it reports; such a node makes no updates.
+        liars: Maps a node index to a function that returns the false coordinate that the node
+            reports. Such a node never updates its own coordinate.
     """
 
     def __init__(
@@ -346,7 +352,7 @@ class Simulation:
         self.updates = 0
         self.rejected = 0
         self.moved = 0.0
-        """Seconds by which published coordinates moved in all updates since `run` began."""
+        """The total movement of all nodes' coordinates during the latest `run`, in seconds."""
 
     @property
     def coordinates(self) -> list[Coordinate]:
@@ -413,7 +419,7 @@ def relative_errors(
     """Return |estimate - truth| / truth of each pair i < j whose truth is known and > 0.
 
     Args:
-        coordinates: One per node.
+        coordinates: The coordinate of each node, by node index.
         model: Supplies the true round trip times.
         among: Nodes to include; None means all.
     """
@@ -431,9 +437,10 @@ class Ranking:
     """How well estimates find the nearest peer.
 
     Attributes:
-        first: Share of the nodes whose estimated nearest peer is the nearest.
-        ten: Share of the nodes whose estimated nearest peer is among the ten nearest.
-        penalty: The median extra round trip time of the estimated nearest peer, in seconds.
+        first: The fraction of nodes whose estimated nearest peer is the true nearest peer.
+        ten: The fraction of nodes whose estimated nearest peer is among the true ten nearest.
+        penalty: The median over all nodes of the true RTT to the estimated nearest peer minus the
+            true RTT to the nearest peer, in seconds.
     """
 
     first: float
@@ -442,10 +449,12 @@ class Ranking:
 
 
 def ranking(coordinates: Sequence[Coordinate], model: LatencyModel) -> Ranking:
-    """Return how well each node finds its nearest peer, among those whose truth is known.
+    """Return how well the coordinates identify each node's nearest peer.
+
+    Pairs whose true round trip time is unknown are ignored.
 
     Raises:
-        ValueError: No pair has a known truth.
+        ValueError: No pair has a known true round trip time.
     """
     ranks, penalties = [], []
     for i, own in enumerate(coordinates):

@@ -16,7 +16,7 @@ from typing import TypeAlias
 Vector: TypeAlias = tuple[float, ...]
 
 SAME_PLACE = 1e-6
-"""Seconds; two positions closer than this have no direction between them (Serf's threshold)."""
+"""Positions closer than this many seconds are treated as identical (Serf's threshold)."""
 
 
 def length(a: Vector) -> float:

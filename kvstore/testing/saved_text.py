@@ -1,7 +1,8 @@
-"""Decode a text file's bytes, whichever encoding or compression the writing program used.
+"""Decode the bytes of a text file in UTF-8, UTF-16 or UTF-32, optionally compressed with gzip.
 
-Windows programs write UTF-16 or a byte-order mark, and servers compress their logs. Both are
-detected from the first bytes. A code page can't be detected, so the caller must name it.
+Windows programs often write UTF-16 or a byte-order mark, and servers often compress their logs. The
+encoding and the compression are detected from the first bytes. A legacy code page cannot be
+detected, so the caller must name it.
 
 `kvstore.testing` and `vivaldi` both read users' files and may not import each other, so each has an
 identical copy of this module; a test compares the copies.
@@ -12,7 +13,7 @@ from __future__ import annotations
 import zlib
 from typing import Final
 
-#: The maximum number of bytes that a compressed file may unpack to.
+#: The maximum size of a compressed file's contents after decompression, in bytes.
 UNPACKED_MAX: Final = 1 << 30
 
 _GZIP: Final = b"\x1f\x8b"
@@ -33,15 +34,16 @@ _MARKS: Final = {
 
 
 def decode_saved(data: bytes, *, code_page: str | None = None) -> str:
-    r"""Return the text of a file: unpacked, decoded, and without its byte-order mark.
+    r"""Return a file's text, decompressed, decoded, and without its byte-order mark.
 
     Args:
         data: The whole file: UTF-8, UTF-16 or UTF-32, plain or compressed with gzip.
-        code_page: The encoding of text that is not in one of these; None rejects such text.
+        code_page: The fallback encoding for a file that is not valid UTF-8 and is not detected as
+            UTF-16 or UTF-32. If None, such a file is rejected.
 
     Raises:
-        ValueError: The file uses another compression format, is damaged, is too large, or is in a
-            code page while `code_page` is None.
+        ValueError: The file uses a compression format other than gzip, is damaged, is too large, or
+            cannot be decoded.
 
     >>> decode_saved("\ufeff0 25".encode("utf-16-le"))
     '0 25'
@@ -65,7 +67,7 @@ def decode_saved(data: bytes, *, code_page: str | None = None) -> str:
 
 
 def _encoding(data: bytes) -> str:
-    """Return the encoding by the byte-order mark, or else by the zeros in the first letter."""
+    """Detect the encoding from the byte-order mark, or from the first character's zero bytes."""
     for mark, encoding in _MARKS.items():
         if data.startswith(mark):
             return encoding
@@ -83,7 +85,7 @@ def _encoding(data: bytes) -> str:
 
 
 def _unpack(data: bytes) -> bytes:
-    """Return what a gzip file holds; it may have several members, one after the other."""
+    """Decompress gzip data, which may consist of several concatenated gzip members."""
     pieces = []
     room = UNPACKED_MAX
     while data.startswith(_GZIP):

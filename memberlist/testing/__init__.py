@@ -1,8 +1,9 @@
 """A simulated cluster in virtual time: seeded fault injection, and invariants at every step.
 
-`Cluster` runs members (`n1`, `n2`, ...) against a simulated network. Any state machine that obeys
-the contract can be run, including combined ones (`make=`, `view=`). The same seed produces the same
-run, and no state machine can distinguish the simulator from a driver.
+`Cluster` runs members (`n1`, `n2`, ...) on a simulated network. It can run any state machine that
+follows the contract in the `memberlist` package's docstring. To run a state machine that wraps a
+`Memberlist`, pass `make=` and `view=`. The same seed produces the same run, and a state machine
+cannot distinguish the simulator from a real driver.
 
     start(5) / add("n6") / join("n6", "n1")     start and join members
     call(name, "leave") ...                     call any input method by name
@@ -11,8 +12,8 @@ run, and no state machine can distinguish the simulator from a driver.
     run(seconds) / run_until(condition, within)
     machine(name) / events(kind) / converged() / informed(name) / detections / digest()
 
-`memberlist.testing.strategies` lets Hypothesis choose the steps, so that a failure shrinks to a few
-of them; `memberlist.testing.tracing` records a run.
+`memberlist.testing.strategies` lets Hypothesis generate the faults and calls, and shrink a failing
+scenario to a few steps. `memberlist.testing.tracing` records a run.
 
 >>> cluster = Cluster(seed=1)
 >>> names = cluster.start(5)

@@ -1,8 +1,9 @@
 """Members on a simulated network: addresses, streams, crashes, restarts and measurements.
 
-Any state machine that obeys the contract can be run, including combined ones: `SendDatagram`,
-`OpenStream`, `SendStream`, `CloseStream` and `SendMessage` are carried out; all other outputs are
-events. Link faults are in network.py, and the invariants are in invariants.py.
+The simulator can run any state machine that follows the contract in the `memberlist` package's
+docstring, including one that wraps a `Memberlist`. It executes `SendDatagram`, `OpenStream`,
+`SendStream`, `CloseStream` and `SendMessage`, and treats all other outputs as events. Link faults
+are in network.py, and the invariants are in invariants.py.
 """
 
 from __future__ import annotations
@@ -95,15 +96,19 @@ class Cluster(Network):
 
     Attributes:
         config: The configuration of every member.
-        trace: Each event as (time, name, output), if `trace` is on.
+        trace: Each event as `(time, name, event)`; empty if the cluster was created with
+            `trace=False`.
         messages: The number of datagrams sent, including lost datagrams.
         bytes: The total size of those datagrams' payloads.
         connections: The simulated TCP connections, with the counters `opened` and `bytes`.
-        false_positives: `MemberFailed` events, at any member, about members that ran and were
-            never disturbed.
-        false_positives_at_healthy: The false positives at members that were also never disturbed.
-        false_verdicts: The `false_positives` that the reporting member declared itself.
-        false_verdicts_at_healthy: The same subset of `false_positives_at_healthy`.
+        false_positives: The number of `MemberFailed` events, at any member, about a running member
+            that is not in `disturbed`.
+        false_positives_at_healthy: The number of false positives whose reporting member is not in
+            `disturbed` either.
+        false_verdicts: The number of false positives that the reporting member declared itself,
+            instead of learning of them by gossip.
+        false_verdicts_at_healthy: The number of false verdicts whose reporting member is not in
+            `disturbed`.
         detections: For each crashed member, how the crash was detected.
         disturbed: Members that ever crashed, paused, left, or were slowed or cut off.
     """
@@ -134,13 +139,14 @@ class Cluster(Network):
             buffer: Maximum number of packets buffered for a paused member; further packets are
                 lost.
             chunk: Maximum number of bytes of a stream that are delivered together.
-            trace: Whether to keep events, and a digest of everything that is sent.
+            trace: Whether to record all events, and a checksum of all data that is sent.
             check: Whether to check invariants at every step.
-            check_every: Interval in steps at which a state machine checks its own invariants; 0 for
-                never.
-            view: Returns the `Memberlist` in a combined state machine.
-            on_event: Called with a name and an event, after the event was recorded. The callback
-                may call the cluster, but must not crash that member.
+            check_every: The number of steps between calls of a state machine's `check_invariants`;
+                0 disables the calls.
+            view: Given a state machine that `make` created, returns the `Memberlist` inside it.
+            on_event: Called with a member's name and each event of that member, after the event was
+                recorded. The callback may call the cluster's methods, but must not crash that
+                member.
             by_name: Whether members have no addresses, and exchange only `SendMessage`. Messages
                 are lost, duplicated and delayed like packets.
         """
@@ -198,7 +204,11 @@ class Cluster(Network):
         return all(other in informed for other in self.machines)
 
     def events(self, kind: type, *, at: str | None = None, about: str | None = None) -> list[Any]:
-        """Return the events of one kind in the trace, optionally filtered by `at` or `about`."""
+        """Return the recorded events of the class `kind`.
+
+        `at` selects the member that emitted the event, and `about` selects the member that the
+        event describes.
+        """
         check_kind(kind)
         self.expect(*() if at is None else (at,))
         return [
@@ -210,7 +220,9 @@ class Cluster(Network):
         ]
 
     def disagreement(self, among: Iterable[str] | None = None) -> str:
-        """Describe the first record that differs from its member's own; empty if all agree.
+        """Describe the first stale, missing or extra member record; return "" if there is none.
+
+        Each member's record of a peer is compared with that peer's own record.
 
         Complexity: O(n^2).
 
@@ -256,8 +268,8 @@ class Cluster(Network):
 
         Args:
             count: The number of members.
-            warm: True starts the members with a shared member list. False lets them join the first
-                member, and runs until they converge.
+            warm: If True, the members start with a shared member list. If False, they join the
+                first member, and the simulation runs until they converge.
             within: The timeout for convergence, in seconds.
 
         Raises:
@@ -320,7 +332,7 @@ class Cluster(Network):
         return name
 
     def join(self, name: str, *seeds: str) -> Any:
-        """Let a member join others by their names; return the handle of `join`."""
+        """Make member `name` join the members named in `seeds`; return the result of its `join`."""
         self.expect(*seeds)
         return self.call(name, "join", [self._addresses[seed] for seed in seeds])
 
@@ -338,7 +350,7 @@ class Cluster(Network):
     def crash(self, name: str) -> None:
         """Kill a member's process: its sockets close and its state is lost.
 
-        Only its incarnation is kept, for `restart`.
+        Only the member's incarnation is saved, for `restart(name, remembered=True)`.
         """
         self.expect(name, running=True)
         incarnation = self.view(self.machines[name]).incarnation
@@ -457,7 +469,7 @@ class Cluster(Network):
             self.false_verdicts_at_healthy += own and healthy
 
     def _place(self, name: str, address: Address | None = None) -> Address:
-        """Return a member's address, after assigning one if it has none or `address` is given."""
+        """Return a member's address. Assign `address` if given, or a new address if it has none."""
         if address is None:
             address = self._addresses.get(name)
         if address is None and self._by_name:

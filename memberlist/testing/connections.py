@@ -1,12 +1,12 @@
 """Simulated TCP connections between two hosts.
 
-This module owns the pairs of ends, the order of the bytes, half-closed directions, and the effects
-on a connection when a process ends, pauses or is cut off. It is independent of the bytes' meaning.
+This module simulates both endpoints of each connection, the order of the bytes, half-closed
+connections, and the effects of a crash, a pause or a cut link. It does not interpret the bytes.
 Only the simulator uses this module.
 
 A connection delivers all bytes in order, and packet loss only delays the delivery. If a cut link
 drops a segment, the connection stalls permanently, and only the state machines' own deadlines end
-it. A paused process still accepts connections, because its kernel does.
+it. A paused process still accepts connections, because the kernel completes the handshake.
 """
 
 from __future__ import annotations
@@ -101,7 +101,7 @@ class Connections:
             self._network.at(at, self._ended, peer.name, peer, None)
 
     def close(self, name: str, output: CloseStream) -> None:
-        """Close one end, after the bytes that were written."""
+        """Close one end; the peer receives EOF after the bytes that were already written."""
         end = self._ends.get((name, output.stream))
         if end is not None:
             self._close(end)
@@ -120,7 +120,7 @@ class Connections:
             self._network.at(self._arrival(end), self._ended, end.peer.name, end.peer, None)
 
     def _arrival(self, end: End) -> float:
-        """Return when bytes sent now arrive; never, if a cut link has dropped a segment."""
+        """Return when bytes sent now will arrive, or `inf` if a cut link has dropped a segment."""
         network, peer = self._network, end.peer
         assert peer is not None
         if network.reaches(end.name, peer.name) and network.reaches(peer.name, end.name):
@@ -171,7 +171,7 @@ class Connections:
         self._network.give(name, "stream_closed", (end.number,))
 
     def _can_notify(self, name: str, end: End, again: Callable[..., object], what: Any) -> bool:
-        """Return whether an end can be notified now; a paused process is notified later."""
+        """Return whether `end` can be notified now. If its process is paused, queue `again`."""
         if self._network.machines.get(name) is not end.machine or not end.receiving:
             return False
         return not self._network.held(name, again, name, end, what, lossy=False)

@@ -1,6 +1,6 @@
-"""An output as one line of text, with the messages of a packet: for transcripts and digests.
+"""Format an output as one line of text, for transcripts and digests.
 
-Only the simulator uses this module.
+The line for a packet lists the messages in the packet. Only the simulator uses this module.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """The safety invariants of a simulated cluster.
 
-This module owns the invariants that a simulation checks as it runs, incrementally: a step costs the
-same with ten members as with ten thousand. Only the simulator uses this module. It is independent
-of links, faults and the order of events (cluster.py), so that the checks apply to a recorded run of
-real processes too.
+A simulation checks these invariants incrementally as it runs, so a step costs the same with ten
+members as with ten thousand. Only the simulator uses this module. The module is independent of
+links, faults and the order of events (cluster.py), so the checks also apply to a recorded run of
+real processes.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from memberlist.outputs import (
 )
 from memberlist.testing.describe import describe
 
-#: Maximum outputs for one input, in addition to one for each known member.
+#: One input may produce at most this many outputs, plus one output for each known member.
 OUTPUTS_MAX: Final = 200
 #: The maximum number of outputs and records that are monitored for mutation at a time.
 WATCHED_MAX: Final = 512
@@ -75,9 +75,9 @@ class Invariants:
 
         Args:
             datagram_size: Maximum number of bytes of a packet.
-            view: Returns the `Memberlist` in a combined state machine.
-            every: Interval in steps at which a state machine checks its own invariants; 0 for
-                never.
+            view: Given a simulated state machine, returns the `Memberlist` inside it.
+            every: The number of steps between calls of a state machine's `check_invariants`; 0
+                disables the calls.
         """
         self._datagram_size = datagram_size
         self._view = view
@@ -93,7 +93,7 @@ class Invariants:
         self._kept: list[tuple[Node, object]] = []
 
     def born(self, name: str, *, called: str, known: tuple[Node, ...] = ()) -> None:
-        """Start tracking a new member that knows only `known`, a roster shared with others."""
+        """Start tracking a new member, whose initial member list is the shared roster `known`."""
         self._names.add(called)
         self._records.pop(name, None)
         self._own.pop(name, None)
@@ -121,7 +121,7 @@ class Invariants:
             self._check_watched(*self._watched.popleft())
 
     def stepped(self, name: str, machine: Any, now: float) -> None:
-        """Check one state machine after an input whose outputs were all seen.
+        """Check a state machine after an input, once all its outputs were passed to `saw`.
 
         Raises:
             InvariantBroken: The state machine breaks a rule.

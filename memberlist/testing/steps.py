@@ -1,8 +1,9 @@
 """Faults and client calls in a simulated cluster, as readable and repeatable steps.
 
-This module owns the steps and the time between them; `memberlist.testing.strategies` lets
-Hypothesis choose them. A step that does not apply when it is reached does nothing, so that a
-failing list can be shrunk. The part between the marks is the same in `raft.testing.steps`.
+This module defines the steps and the time between them. `memberlist.testing.strategies` lets
+Hypothesis generate steps. A step that does not apply, such as crashing a crashed process, does
+nothing, so that Hypothesis can remove any step from a failing scenario. The section "steps of all
+simulators" is identical in `raft.testing.steps`.
 
 >>> from memberlist.testing import Cluster
 >>> cluster = Cluster(seed=1)
@@ -24,7 +25,7 @@ from attrs import define, frozen
 
 # --- steps of all simulators
 
-#: Seconds that pass after a step.
+#: The default virtual time, in seconds, for which the simulation runs after each step.
 PACE = 0.5
 
 
@@ -42,7 +43,7 @@ class Crash:
     name: str
 
     def happen(self, cluster: Any) -> None:
-        """Crash it, if it runs."""
+        """Crash the process, if it is running."""
         cluster.expect(self.name)
         if self.name in cluster.machines:
             cluster.crash(self.name)
@@ -50,12 +51,12 @@ class Crash:
 
 @frozen
 class Restart:
-    """A process starts again; if it still runs, it crashes first."""
+    """A process restarts. If the process is still running, it crashes first."""
 
     name: str
 
     def happen(self, cluster: Any) -> None:
-        """Restart it."""
+        """Restart the process."""
         cluster.restart(self.name)
 
 
@@ -78,7 +79,7 @@ class Isolate:
     name: str
 
     def happen(self, cluster: Any) -> None:
-        """Cut it off from the rest; an earlier partition ends."""
+        """Partition the node from all other nodes, replacing any earlier partition."""
         cluster.partition([self.name])
 
 
@@ -87,7 +88,7 @@ class Heal:
     """All links work again."""
 
     def happen(self, cluster: Any) -> None:
-        """End cuts and partitions."""
+        """Restore all links that were cut or partitioned."""
         cluster.heal()
 
 
@@ -98,7 +99,7 @@ class Pause:
     name: str
 
     def happen(self, cluster: Any) -> None:
-        """Pause it, if it runs."""
+        """Pause the process, if it is running."""
         cluster.expect(self.name)
         if self.name in cluster.machines:
             cluster.pause(self.name)
@@ -111,7 +112,7 @@ class Resume:
     name: str
 
     def happen(self, cluster: Any) -> None:
-        """Resume it."""
+        """Resume the process, if it is paused."""
         cluster.resume(self.name)
 
 
@@ -122,7 +123,7 @@ class Wait:
     seconds: float
 
     def happen(self, cluster: Any) -> None:
-        """Let time pass."""
+        """Run the simulation for `seconds` of virtual time."""
         cluster.run(self.seconds)
 
 
@@ -135,7 +136,7 @@ class Call:
     args: tuple[Any, ...] = ()
 
     def happen(self, cluster: Any) -> Any:
-        """Call it if it runs, and return what it returns."""
+        """Call the input and return its result; return None if the node is crashed or paused."""
         cluster.expect(self.name)
         if self.name in cluster.machines and not cluster.is_paused(self.name):
             return cluster.call(self.name, self.method, *self.args)
@@ -146,12 +147,12 @@ class Call:
 class Asked:
     """A client call and its response.
 
-    `Operation(*asked)` of `kvstore.testing` is the same as an entry of a history.
+    `kvstore.testing.Operation(*asked)` converts this record to an entry of a history.
 
     Attributes:
-        call: The call.
-        called: When it was made.
-        returned: When it was answered; None if it never was.
+        call: The `Call` step.
+        called: The virtual time of the call.
+        returned: The virtual time of the response; None if no response has arrived.
         answer: The response.
     """
 
@@ -161,7 +162,7 @@ class Asked:
     answer: Any = None
 
     def __iter__(self) -> Iterator[Any]:
-        """Yield the name, the call and its time; once answered, also that time and the response."""
+        """Yield the node's name, `call` and `called`; after a response, `returned` and `answer`."""
         yield from (self.call.name, self.call, self.called)
         if self.returned is not None:
             yield from (self.returned, self.answer)
@@ -170,13 +171,15 @@ class Asked:
 class Run:
     """Applies steps to a cluster, and records the responses that its clients get.
 
-    A call that returns a number is matched with the event that has this number as its `request` and
-    has an `answer` attribute. The cluster must therefore keep its trace.
+    If a call returns a request number, its response is the event whose `request` attribute equals
+    that number and that has an `answer` attribute. Responses are read from the cluster's trace, so
+    the cluster must record a trace.
 
     Args:
-        cluster: A simulated cluster that runs.
-        refusals: Exceptions that a step may raise; a call that raises one is not recorded.
-        pace: Seconds that pass after each step that has no `pace` of its own.
+        cluster: A simulated cluster whose nodes have been started.
+        refusals: Exception types to suppress when a step raises them. A call that raises such an
+            exception is not recorded.
+        pace: Virtual seconds to run after each step, unless the step has a `pace` attribute.
 
     Attributes:
         asked: The calls of clients, in order.
@@ -197,7 +200,7 @@ class Run:
         if not hasattr(step, "happen"):
             raise TypeError(f"not a step such as Crash('n1') or those of `calls`: {step!r}")
         self.hear()
-        # A server restarts its request numbers after a restart.
+        # A restarted server reuses request numbers, so discard the server's pending calls.
         if isinstance(step, Crash | Restart):
             for key in [key for key in self._waiting if key[0] == step.name]:
                 del self._waiting[key]
@@ -213,7 +216,7 @@ class Run:
         self.hear()
 
     def hear(self) -> None:
-        """Record the responses that came since the last call."""
+        """Record the responses that were added to the trace since the previous call of `hear`."""
         trace = self.cluster.trace
         for time, name, event in trace[self._seen :]:
             if hasattr(event, "request") and hasattr(event, "answer"):
@@ -228,12 +231,12 @@ class Run:
 
 @frozen
 class Join:
-    """A member joins another."""
+    """The member `name` joins the member `seed`."""
 
     name: str
     seed: str
 
     def happen(self, cluster: Any) -> None:
-        """Let it join, if it runs."""
+        """Start the join, unless the joining member is crashed or paused."""
         if self.name in cluster.machines and not cluster.is_paused(self.name):
             cluster.join(self.name, self.seed)

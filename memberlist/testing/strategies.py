@@ -1,10 +1,10 @@
 """Hypothesis strategies for faults: scenarios for property tests, and a stateful test to subclass.
 
-This module chooses the steps and ends each scenario: all faults end, all members join the first
-member, and the cluster must converge. It is the only module of the package that needs `hypothesis`,
-so no other module imports it.
+This module generates the steps of a scenario, and checks recovery after the last step. For that
+check, all faults are removed, all members join the first member, and the cluster must converge.
+This is the only module of the package that needs `hypothesis`, so no other module imports it.
 
-A property of a combined state machine with a `Memberlist` inside:
+A property test for a state machine that wraps a `Memberlist`:
 
     @given(scenarios(calls("fire", st.binary())))
     def test_my_member(scenario):
@@ -76,7 +76,7 @@ def _names(members: int) -> SearchStrategy[str]:
 
 
 def calls(method: str, *args: SearchStrategy[Any], members: int = MEMBERS) -> SearchStrategy[Step]:
-    """Return steps that call an input of any member.
+    """Return a strategy for steps that call the input `method` on an arbitrary member.
 
     Args:
         method: The input's name.
@@ -87,7 +87,7 @@ def calls(method: str, *args: SearchStrategy[Any], members: int = MEMBERS) -> Se
 
 
 def faults(members: int = MEMBERS) -> SearchStrategy[Step]:
-    """Return steps that crash, restart, cut off, heal and pause members, and let them join."""
+    """Return a strategy for steps that crash, restart, pause, disconnect, heal or join members."""
     names = _names(members)
     return _one_of(
         st.builds(Crash, names) | st.builds(Pause, names),
@@ -100,7 +100,7 @@ def faults(members: int = MEMBERS) -> SearchStrategy[Step]:
 
 
 def _one_of(*groups: SearchStrategy[Step]) -> SearchStrategy[Step]:
-    """Return steps with equal weight for each group; `st.one_of` would flatten the groups."""
+    """Return a strategy that weights all `groups` equally; `st.one_of` would flatten them."""
     return st.integers(0, len(groups) - 1).flatmap(groups.__getitem__)
 
 
@@ -110,7 +110,8 @@ def scenarios(
     """Return a strategy for lists of steps: client calls interleaved with faults.
 
     Args:
-        uses: Strategies from `calls`, or for custom steps. Together they are as frequent as faults.
+        uses: Strategies from `calls`, or strategies for custom steps. Each step is equally likely
+            to come from `uses` or to be a fault.
         members: The number of members.
         steps_max: Maximum number of steps.
     """
@@ -129,7 +130,8 @@ def play(
         scenario: The steps.
         cluster: A new cluster, which this function starts, or a cluster that already has members.
         members: The number of members to start.
-        heals: Whether all faults end after the last step, and the cluster must converge.
+        heals: Whether to remove all faults after the last step and check that the cluster
+            converges.
 
     Raises:
         InvariantBroken: An invariant is broken, or the healed cluster does not converge.
@@ -144,7 +146,7 @@ def play(
 
 
 def _begun(cluster: Cluster, members: int) -> Run:
-    """Return the run of a cluster that has members."""
+    """Return a `Run` for the cluster, after starting `members` members if the cluster is empty."""
     if not cluster.names:
         cluster.start(members)
     return Run(cluster, refusals=[MemberlistError])
@@ -212,7 +214,7 @@ class ClusterMachine(RuleBasedStateMachine):
 
     @rule(fault=st.runner().flatmap(lambda machine: faults(machine.members)))
     def suffer(self, fault: Step) -> None:
-        """Start or end a fault."""
+        """Perform one step from `faults`, which injects or removes a fault."""
         self.take(fault)
 
     def teardown(self) -> None:

@@ -2,18 +2,20 @@
 
 All simulators and real nodes use this format, so each package with a simulator has an identical
 copy of this file. The package's `tracing.py` adds the contents of messages and states. Every record
-has `time` (seconds), `node` (a name, or "" for all) and `kind`:
+has `time` (seconds), `node` (a node's name, or "" for the whole cluster) and `kind`:
 
-| kind | what happens | further fields |
+| kind | meaning | additional fields |
 |---|---|---|
-| `started`, `ended` | a process begins, or crashes | `recorded`: true if only its record ends |
-| `paused`, `resumed` | it is paused, or resumed | |
-| `cut` | its link to another is cut, in this direction | `to` |
-| `parted`, `healed` | a partition begins; all links work again | `sides`: a number by name |
-| `message` | it sends a message | `to`, `type`, `arrives` (None if it is lost), its contents |
-| `event` | its machine reports an event | `type`, its fields |
-| `state` | its state changed | the fields that changed |
-| `broken` | an invariant is broken | `rule`, `why` |
+| `started` | the node's process starts | |
+| `ended` | the node's process crashes | `recorded`: true if only the recording stopped |
+| `paused`, `resumed` | the node is paused, or is resumed | |
+| `cut` | the one-way link from the node to `to` is cut | `to` |
+| `parted` | a partition begins | `sides`: maps node names to group numbers |
+| `healed` | all links are restored | |
+| `message` | the node sends a message | `to`, `type`, `arrives` (None if lost), message fields |
+| `event` | the node's state machine emits an event | `type`, the event's fields |
+| `state` | the node's state changes | the fields that changed |
+| `broken` | an invariant is violated | `rule`, `why` |
 """
 
 from __future__ import annotations
@@ -26,20 +28,21 @@ from attrs import fields, has
 
 Record: TypeAlias = dict[str, Any]
 
-#: Bytes of a payload that are shown.
+#: The maximum number of bytes of a payload that a record includes.
 _SHOWN = 40
 _OWN = frozenset({"time", "node", "kind", "type"})
 
 
 class Tracer:
-    """Writes records of a cluster, from now on.
+    """Writes a trace record for everything that happens in a cluster after the tracer is created.
 
     Args:
-        cluster: A simulated cluster; it has one tracer at a time.
+        cluster: A simulated cluster. A new tracer replaces the cluster's previous tracer.
         write: Called with each record.
-        message: Returns the contents of a message, given the input and arguments that deliver it.
-        state: Returns the state of the state machine under a name.
-        effects: Names of outputs that are not events.
+        message: Returns the record fields for a message, given the name and the arguments of the
+            input method that delivers the message.
+        state: Returns the record fields for a node's current state, given the node's name.
+        effects: The class names of the outputs that are effects, and so get no `event` record.
     """
 
     def __init__(
@@ -86,7 +89,7 @@ class Tracer:
             self._record(name, kind, seen)
 
     def _look(self, name: str) -> None:
-        """Write the fields of a machine's state that changed."""
+        """Write a `state` record with the fields of the node's state that changed, if any."""
         if name not in self._cluster.machines:
             return
         before, state = self._states.get(name, {}), self._state(name)
@@ -100,9 +103,10 @@ class Tracer:
 
 
 def plain(output: Any) -> Record:
-    """Return the fields of an output or a message as values that JSON can hold.
+    """Return the fields of an output or a message as JSON-serialisable values.
 
-    A member's record becomes `member`, its name; the fields of evidence and probes are added.
+    A field that holds a member's record is replaced by the key `member`, with the member's name as
+    its value. The fields of a nested `evidence` or `probe` object are merged into the result.
     """
     found: Record = {}
     names: Iterable[str] = getattr(output, "fields", ())
@@ -120,7 +124,7 @@ def plain(output: Any) -> Record:
 
 
 def _value(value: Any) -> Any:
-    """Return a value that JSON can hold, or its text."""
+    """Convert a value to a JSON-serialisable value, using `str` for unknown types."""
     match value:
         case None | bool() | int() | float() | str():
             return value
@@ -130,7 +134,7 @@ def _value(value: Any) -> Any:
             return bytes(value[:_SHOWN]).decode("ascii", "replace")
         case tuple() | list():
             return [_value(each) for each in value]
-        case object(name=str(name)):  # a member among others
+        case object(name=str(name)):  # For example, a member's record in a list.
             return name
         case _:
             return str(value)

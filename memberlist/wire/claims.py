@@ -1,11 +1,11 @@
-"""Check, without decoding it, that a msgpack value contains the array elements that it claims.
+"""Check, without decoding a msgpack value, that its arrays are as long as their headers declare.
 
-msgpack allocates memory for as many elements as an array's header claims, at each level of nesting:
-a few hundred bytes can take gigabytes. So `check_claims` is called before bytes of a peer are
-decoded.
+msgpack allocates memory for as many elements as an array's header declares, at each level of
+nesting. A few hundred bytes of input can therefore allocate gigabytes. To prevent that, decoders
+call `check_claims` before they decode data from a peer.
 
-The packages that decode such bytes each have a copy of this module, because none imports another;
-a test compares the copies.
+The packages do not import each other, so each package that decodes such data has a copy of this
+module. A test checks that the copies are identical.
 """
 
 from __future__ import annotations
@@ -14,23 +14,23 @@ from typing import Final
 
 import msgpack
 
-# Headers of arrays with a two- or four-byte count. Maps are not preallocated, and the short form of
-# an array claims at most 15 elements.
+# The first bytes of arrays with a two- or four-byte element count. Only these need a check, because
+# maps are not preallocated, and the short form of an array has at most 15 elements.
 _ARRAY16: Final = 0xDC
 _ARRAY32: Final = 0xDD
 
 
 def check_claims(data: bytes) -> None:
-    """Reject a value that ends before the elements that its arrays claim.
+    """Reject a msgpack value whose arrays declare more elements than `data` contains.
 
     Args:
-        data: Begins with the value; bytes after it are ignored.
+        data: Bytes that begin with a msgpack value. Bytes after the value are ignored.
 
     Raises:
-        ValueError: The value is cut off, or is not msgpack.
+        ValueError: The value is truncated, or is not valid msgpack.
 
-    Complexity: O(1) for most values, which have none of the headers; else O(length), some 5 ns a
-    byte.
+    Complexity: O(length). Most values contain neither array header byte, and need only a fast byte
+    search. Other values take about 5 ns per byte.
 
     >>> check_claims(bytes.fromhex("dc 0002 01 02"))
     >>> check_claims(bytes.fromhex("dc 1000 01 02"))

@@ -10,8 +10,8 @@ object. Members in one process, as in a simulator, therefore share identical imm
 
 Decoding is stricter than in Go. An address must be 4 or 16 bytes, and an indirect ping must have an
 address. A member's name must be 1 to `NAME_SIZE_MAX` bytes, and its state must be one of the four
-states. Its versions must be empty or six bytes: longer values are truncated, and shorter values are
-never forwarded because they crash memberlist 0.2.2.
+states. A member's versions field must be empty or have at least six bytes, and a longer field is
+truncated to six. A shorter field is rejected, because forwarding it would crash memberlist 0.2.2.
 
 Encoding differs from Go's in a few points. Empty payloads and metadata are nil, IPv4 is 4 bytes,
 and lengths are unsigned. Missing versions are nil too, because zeros would make peers ignore the
@@ -124,7 +124,7 @@ def decode_gossip(data: bytes) -> Node | Suspect | Dead:
 
 
 def intern(node: Node) -> Node:
-    """Return the record that all decoded alive messages equal to `node` share."""
+    """Return the shared, cached record that equals `node`; return `node` if it is not alive."""
     if node.state != ALIVE:
         return node
     wire = node.wire
@@ -156,7 +156,7 @@ def encode_suspect(incarnation: int, node: str, sender: str) -> bytes:
 
 
 def encode_dead(incarnation: int, node: str, sender: str) -> bytes:
-    """Encode a dead message from `sender` about `node`; equal names mean a leave."""
+    """Encode a dead message from `sender` about `node`; `sender == node` encodes a leave."""
     return _accusation(b"\x05\x83\xa4From", incarnation, node, sender)
 
 
@@ -412,7 +412,7 @@ def _usual_state(rest: bytes) -> Node | None:
 
 #: One-byte incarnations, keyed by their encoding together with the adjacent keys.
 _INCARNATIONS: Final = {b"\xabIncarnation%c\xa4Meta" % value: value for value in range(128)}
-#: Sizes of metadata, by the first byte of nil or a fixraw; an empty one is nil.
+#: Maps the first byte of nil or a fixraw to the metadata's size. Empty metadata is encoded as nil.
 _SHORT_SIZES: Final = {0xC0: 0} | {0xA0 + size: size for size in range(1, 32)}
 #: The fields after the name: the port, the state and the versions, each with its key.
 _STATE_TAIL: Final = Struct(">6sH6sB5s6s")
@@ -519,8 +519,8 @@ def _read_ping(data: bytes) -> PingFields:
     fields = decode_fields(data[1:])
     sequence, node = take_uint(fields, b"SeqNo", U32_MAX), take_text(fields, b"Node")
     source, source_name = _source(fields), take_text(fields, b"SourceNode")
-    # Cache only small, complete pings. Completeness ensures that any cached head fits any cached
-    # tail.
+    # Cache only small pings that have all fields, so that any cached head (the bytes before the
+    # sequence number) is valid with any cached tail (the bytes after it).
     usual = source_name and len(node) < 32 and len(data) <= _PING_KEY_SIZE_MAX
     if source is not None and usual:
         sources, tail = source_fields(source, source_name)
@@ -673,7 +673,7 @@ def decode_compressed(data: bytes, limit: int) -> bytes:
 
 
 def _raw_at(data: bytes, at: int) -> tuple[int, int]:
-    """Return where the raw value at an offset begins and ends; 0 and 0 if there is none."""
+    """Return the start and end of the raw value at offset `at`; (0, 0) if none is complete."""
     first = data[at] if at < len(data) else 0
     size = {0xDA: 2, 0xDB: 4}.get(first, 0)
     if not size and not 0xA0 <= first < 0xC0:

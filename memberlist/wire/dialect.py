@@ -29,8 +29,8 @@ Fields: TypeAlias = Mapping[bytes, object]
 #: input can allocate.
 MESSAGE_SIZE_MAX = 131072
 #: Values up to this size are not checked by `check_claims`. At each nesting level, msgpack
-#: allocates room for at most as many elements as the value has bytes. For this size, that is 100
-#: kB, which is cheaper than a check.
+#: allocates room for at most as many elements as the value has bytes. For a value of this size, the
+#: total is 100 kB, and allocating that is cheaper than the check.
 _UNCHECKED_SIZE_MAX = 192
 
 U16_MAX = 2**16 - 1
@@ -80,15 +80,15 @@ def encode_uint(value: int) -> bytes:
 
 
 def encode_text(value: str) -> bytes:
-    """Encode a string as raw UTF-8; surrogate escapes become the original bytes."""
+    """Encode a string as a UTF-8 raw value, restoring invalid bytes with `surrogateescape`."""
     return encode_raw(value.encode("utf-8", "surrogateescape"))
 
 
 def decode_fields(data: bytes, *, exact: bool = False) -> Fields:
-    """Return the map that `data` begins with; nil is a map without fields.
+    """Decode the msgpack map at the start of `data`; nil is decoded as an empty map.
 
     Args:
-        data: At most `MESSAGE_SIZE_MAX` bytes.
+        data: The encoded map, which may have at most `MESSAGE_SIZE_MAX` bytes.
         exact: Whether to reject bytes after the map. Otherwise they are ignored, as in memberlist.
 
     Raises:
@@ -164,15 +164,15 @@ def take_bool(fields: Fields, key: bytes) -> bool:
     raise DecodeError("bad-field", f"{key.decode()} is not a bool")
 
 
-# For each first byte of a value: the size of the length field that follows (-1 if the byte is not
-# valid msgpack), the content size in bytes, and the number of nested values. If the number of
-# values is 0, the length field counts further bytes. Otherwise it counts elements, each of which
-# has that many values.
+# Each first byte of a msgpack value maps to a tuple (length size, content size, nested values). The
+# length size is the size of the length field that follows, or -1 if the byte is not valid msgpack.
+# If the number of nested values is 0, the length field counts further bytes. Otherwise the length
+# field counts elements, each of which consists of that many values.
 _Head: TypeAlias = tuple[int, int, int]
 
 
 def _head(first: int) -> _Head:
-    """Return the row of the table for one first byte."""
+    """Return the `_Head` tuple for a msgpack value that begins with the byte `first`."""
     if first < 0x80 or first >= 0xE0:
         return 0, 0, 0
     if first < 0xA0:

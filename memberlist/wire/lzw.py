@@ -15,14 +15,15 @@ CLEAR = 256
 END = 257
 _WIDTH_MAX = 12
 _CODE_MAX = (1 << _WIDTH_MAX) - 1
-# Bytes read ahead at a time. Larger values measured slower, because of the longer shifts.
+# The number of input bytes read at a time. Larger values were slower in measurements, because
+# shifting a longer integer costs more.
 _REFILL_BYTES = 15
 
 _LITERALS = [bytes([value]) for value in range(256)] + [b"", b""]
 
 
 def compress(data: bytes) -> bytes:
-    """Return `data` compressed; random bytes grow by up to 3/8.
+    """Return `data` compressed with LZW; incompressible data grows by up to 3/8 of its size.
 
     Complexity: O(len(data)), about 80 ns per byte.
 

@@ -19,7 +19,8 @@ class Memo(Generic[Value]):
     generation. Looking up `recent` alone is the fast path.
 
     Attributes:
-        recent: The newest entries; read only, replaced when full.
+        recent: The dict of the recent generation. Callers must not modify it or keep a reference to
+            it, because a full dict is replaced.
     """
 
     __slots__ = ("_older", "_size", "recent")

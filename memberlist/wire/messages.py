@@ -149,7 +149,7 @@ class Nack(Message):
 
 
 class Suspect(Message):
-    """`sender` suspects `node` at this incarnation."""
+    """A message in which the member `sender` suspects the member `node` at `incarnation`."""
 
     __slots__ = __match_args__ = ("incarnation", "node", "sender")
 
@@ -160,7 +160,10 @@ class Suspect(Message):
 
 
 class Dead(Message):
-    """`sender` declares `node` dead at this incarnation; equal names mean a leave."""
+    """A message in which `sender` declares `node` dead at `incarnation`.
+
+    If `sender` equals `node`, the message announces that the member is leaving.
+    """
 
     __slots__ = __match_args__ = ("incarnation", "node", "sender")
 
@@ -180,7 +183,7 @@ class ErrorReply(Message):
 
 
 class UserMessage(Message):
-    """The application's bytes, on a stream."""
+    """A reliable message: application data that is sent on a stream."""
 
     __slots__ = __match_args__ = ("payload",)
 

@@ -4,9 +4,9 @@ The layers are, outermost first: label, encryption, CRC, then compression and co
 nesting. This module is independent of the messages inside (codec.py).
 
 Decoding is liberal where peers differ: a CRC is always optional, and the complete parts of a
-truncated compound are still read. In other respects, decoding is stricter than in Go. Nesting,
-parts and expansion are limited. A packet with an unreadable inner layer or an empty message is
-rejected as a whole.
+truncated compound message are still read. In other respects, decoding is stricter than in Go. The
+nesting depth, the number of parts and the decompressed size are limited. A packet with an
+unreadable inner layer or an empty message is rejected as a whole.
 
 Source: memberlist `net.go`, `label.go`, `util.go`.
 """
@@ -64,8 +64,9 @@ class PacketCodec:
     Attributes:
         overhead: The maximum number of bytes that `seal` adds: label, CRC, and encryption if there
             is a keyring, because keys may be added to an empty keyring at any time.
-        unsealed_below: `seal` returns a shorter message unchanged unless a CRC is requested, so the
-            caller can skip the call. It is 0 if there is a label or a keyring.
+        unsealed_below: `seal` returns a message of fewer bytes than this unchanged, unless a CRC is
+            requested, so the caller can skip the call. The value is 0 if there is a label or a
+            keyring.
     """
 
     __slots__ = (
@@ -164,7 +165,7 @@ class PacketCodec:
         A part counts as lost if it is empty, or was cut off at the end.
 
         Args:
-            message: Compound or compressed, by its type byte.
+            message: A message whose type byte is `COMPOUND` or `COMPRESS`.
 
         Raises:
             DecodeError: A layer is `truncated`, `malformed` or `bad-compression`, or a limit is
@@ -214,7 +215,7 @@ class PacketCodec:
 
 
 class _Unfolding:
-    """The single messages of one packet, in order, as its layers are removed."""
+    """Collects the individual messages of one packet, in order, while its layers are decoded."""
 
     __slots__ = ("_budget", "_parts_max", "lost", "parts")
 

@@ -24,7 +24,8 @@ TAG_SIZE = 16
 KEY_SIZES = (16, 24, 32)
 _BLOCK_SIZE = 16
 
-#: The maximum overhead of encryption in bytes, by version; also the minimum size to decrypt.
+#: The maximum overhead of encryption in bytes, by encryption version. Shorter data cannot be
+#: decrypted.
 ENCRYPTION_OVERHEAD = {0: 1 + NONCE_SIZE + _BLOCK_SIZE + TAG_SIZE, 1: 1 + NONCE_SIZE + TAG_SIZE}
 
 
@@ -116,9 +117,10 @@ class Keyring:
 
         Args:
             plaintext: Any bytes.
-            aad: Associated data that the receiver must present again.
+            aad: Associated data, which is authenticated but not encrypted. The receiver must pass
+                the same bytes to `open`.
             nonce: 12 bytes that were never used with this key.
-            version: 1, or 0 for protocol 1.
+            version: The encryption version: 1, or 0 for protocol version 1.
 
         Raises:
             KeyringError: The ring is empty.
@@ -140,8 +142,8 @@ class Keyring:
         """Return the plaintext of `data`, which may be encrypted with any key of the keyring.
 
         Raises:
-            DecodeError: No key decrypts `data`, or `data` is too short or has another version
-                (reason `decrypt`).
+            DecodeError: No key decrypts `data`, or `data` is too short or has an unknown encryption
+                version (reason `decrypt`).
         """
         version = data[0] if data else -1
         minimum = ENCRYPTION_OVERHEAD.get(version)
@@ -166,8 +168,8 @@ class Keyring:
         return None
 
 
-# `cryptography` is imported when the first key is added, because the import takes longer than a
-# short command.
+# `cryptography` is imported only when the first key is added, because the import takes longer than
+# a short CLI command takes to run.
 
 
 def _cipher(key: bytes) -> AESGCM:

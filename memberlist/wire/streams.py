@@ -1,9 +1,9 @@
 """Streams: the layers of one connection, and the messages that only streams carry.
 
-This module owns a push parser for the one message that each direction of a stream carries, and the
-encoding of such messages. The layers are, outermost first: label (the opening side only),
-encryption in one frame, compression, message. It is independent of sockets, deadlines and what a
-message means.
+Each direction of a stream carries one message. This module encodes that message, and decodes it
+incrementally. The layers are, outermost first: the label (sent only by the side that opens the
+stream), one encrypted frame, compression, and the message. The module is independent of sockets,
+deadlines and the meaning of messages.
 
 Bytes after the message are ignored, as in Go. A push/pull entry with an invalid name, address,
 versions or state is skipped and counted. Go members would forward such a record, so rejecting the
@@ -66,7 +66,7 @@ _COMPRESS: Final = MessageType.COMPRESS.value
 _ENCRYPT: Final = MessageType.ENCRYPT.value
 _HAS_LABEL: Final = MessageType.HAS_LABEL.value
 
-#: Messages that consist of their fields only.
+#: The decoders for messages that consist of one msgpack map, with no data after the map.
 _WHOLE_MESSAGES: Final[dict[int, Callable[[bytes], StreamMessage]]] = {
     MessageType.PING: decode_ping,
     MessageType.ACK: decode_ack,
@@ -176,7 +176,7 @@ class StreamDecoder:
         return len(self._buffer)
 
     def feed(self, data: bytes) -> StreamMessage | None:
-        """Decode received bytes; return the message once, when it is complete.
+        """Decode received bytes; return the message from the call that completes it, else None.
 
         Bytes after the message, or after an error, are ignored.
 
@@ -312,8 +312,8 @@ class StreamDecoder:
         return True
 
     def _read_nodes(self) -> bool:
-        # This takes linear time for any chunk size. A bulk split leaves less than one entry, which
-        # is not examined again until the extent has found its end.
+        # This loop takes linear time for any chunk size. `_read_nodes_together` leaves at most one
+        # entry in the buffer, and is not called again until `Extent` has found that entry's end.
         buffer = self._buffer
         while self._nodes_missing:
             if self._bulk and not self._extent.seen and len(buffer) >= _BULK_SIZE_MIN:
@@ -395,14 +395,14 @@ class StreamDecoder:
             raise DecodeError("too-many-refused", f"the last as {error}")
 
     def _take_value(self) -> bytes:
-        """Return the next msgpack value, or nothing while it is incomplete."""
+        """Remove and return the next msgpack value's bytes, or `b""` if the value is incomplete."""
         size = self._extent.find(self._buffer)
         value = bytes(self._buffer[:size])
         del self._buffer[:size]
         return value
 
     def _unpack(self, inner: bytes) -> None:
-        """Continue with the contents of a layer, which are complete."""
+        """Continue with `inner`, the complete contents of a decrypted or decompressed layer."""
         self._buffer = bytearray(inner)
         self._whole = True
         self._step = self._read_kind

@@ -43,19 +43,20 @@ def check_kind(kind: type) -> None:
 class Network:
     """Named state machines, a virtual clock, faulty links and one queue of scheduled calls.
 
-    A state machine is anything with `poll`, `next_timeout`, `handle_timeout` and inputs that are
-    called by their names, `now` last. Deadlines are armed lazily: the queue holds an entry at or
-    before each deadline, and no step scans all of them. A subclass handles outputs in `route`, and
-    may inspect a state machine after each of its inputs in `stepped`.
+    A state machine is any object with `poll`, `next_timeout`, `handle_timeout` and input methods
+    that take `now` as their last positional argument. Timeouts are scheduled lazily. The queue
+    holds an entry at or before each state machine's deadline, so no step has to scan all state
+    machines. A subclass handles outputs in `route`, and may override `stepped` to inspect a state
+    machine after each input.
 
     Attributes:
-        rng: The only source of randomness; every state machine's own is seeded from it.
+        rng: The only source of randomness. It also seeds each state machine's generator.
         now: Virtual seconds since the start.
-        machines: The state machines that run, paused ones included.
+        machines: The running state machines by name, including paused state machines.
         latency: Minimum and maximum time in seconds that a packet takes.
-        buffer: Maximum number of inputs buffered for a paused machine; more are lost, as in a
-            socket's buffer.
-        watched: Whether `stepped` is called.
+        buffer: Maximum number of inputs buffered for a paused state machine. Further inputs are
+            dropped, as when a socket's buffer is full.
+        watched: Whether `stepped` is called after each input.
     """
 
     def __init__(self, seed: int, *, latency: tuple[float, float], buffer: int) -> None:
@@ -74,20 +75,22 @@ class Network:
         self._sides: dict[str, int] = {}
         self._slow: dict[str, float] = {}
         self._faulty = False  # Invariant: True if any of the six faults above, or a pause, is set.
-        # (time, counter, action, name, what, args): the counter decides between equal times.
+        # Each entry is (time, counter, action, name, what, args). The counter orders entries with
+        # equal times.
         self._queue: list[tuple[float, int, Action, str, Any, Any]] = []
         self._count = 0
-        # Invariant: no entry of the queue for this machine's deadline is earlier than this.
+        # The time of each state machine's current timeout entry in the queue; `inf` if it has none.
         self._armed: dict[str, float] = {}
         self._held: dict[str, deque[tuple[Action, tuple[Any, ...]]]] = {}
         self._stopped: set[str] = set()
-        # Every machine that ever ran, in order.
+        # The name of every state machine that was ever started, in order.
         self._entered: dict[str, None] = {}
-        #: Called with the name, the kind and the fields of everything that happens; see `Tracer`.
+        #: Called with the node's name, the kind and the fields of each simulation event; see
+        #: `Tracer`.
         self.witness: Callable[[str, str, dict[str, Any]], object] | None = None
 
     def route(self, name: str, output: Any) -> None:
-        """Carry out an output of `name`."""
+        """Handle one output of the state machine `name`."""
         raise NotImplementedError
 
     def stepped(self, name: str, machine: Any) -> None:
@@ -97,7 +100,7 @@ class Network:
         """Record that these state machines are affected by a fault from now on."""
 
     def tell(self, name: str, kind: str, **fields: Any) -> None:
-        """Report an occurrence to the witness callback, if there is one."""
+        """Report a simulation event to the `witness` callback, if one is set."""
         if self.witness is not None:
             self.witness(name, kind, fields)
 
@@ -105,7 +108,8 @@ class Network:
         """Reject unknown names; with `running`, also reject nodes that are not running.
 
         Raises:
-            ValueError: The message suggests the closest name, or a remedy.
+            ValueError: A name is unknown, or its node is not running although `running` is set. The
+                message suggests the closest known name, or a restart.
         """
         for name in names:
             if name not in self._entered:
@@ -114,10 +118,10 @@ class Network:
                 raise ValueError(f"{name} is not running: it crashed; restart it first")
 
     def expect_input(self, name: str, machine: Any, method: str) -> None:
-        """Reject an input that the state machine under a name does not have.
+        """Check that `machine`, which runs as `name`, has an input method called `method`.
 
         Raises:
-            AttributeError: The message suggests the closest input.
+            AttributeError: There is no such method. The message suggests the closest name.
         """
         if callable(getattr(machine, method, None)):
             return
@@ -139,8 +143,8 @@ class Network:
         Args:
             latency: Minimum and maximum time in seconds from sending to arrival.
             loss: Probability that a packet is lost.
-            duplication: Probability that it arrives twice.
-            reordering: Probability that it takes up to ten times as long.
+            duplication: Probability that a packet arrives twice.
+            reordering: Probability that a packet is delayed to up to ten times the maximum latency.
 
         Raises:
             ValueError: A condition is out of its range.
@@ -175,14 +179,14 @@ class Network:
         self._update_faulty()
 
     def heal(self) -> None:
-        """End every cut and partition."""
+        """Restore all links that `cut` or `partition` has cut."""
         self._cuts.clear()
         self._sides.clear()
         self.tell("", "healed")
         self._update_faulty()
 
     def slow(self, name: str, seconds: float) -> None:
-        """Delay all packets from and to `name` by further `seconds`; 0 ends that."""
+        """Add `seconds` of delay to all packets to and from `name`; 0 removes the delay."""
         self.expect(name)
         self._slow[name] = seconds
         self.disturb(name)
@@ -190,13 +194,14 @@ class Network:
         self._update_faulty()
 
     def pause(self, name: str, *, timers: bool = False) -> None:
-        """Pause a state machine: up to `buffer` inputs wait for it.
+        """Pause a state machine, and buffer up to `buffer` inputs until it resumes.
 
         Args:
-            name: The state machine; pausing it again changes nothing.
-            timers: Whether its timers keep firing while packets are held in both directions, as in
-                Lifeguard's anomaly. Otherwise it acts as a stopped process, and gets a late timeout
-                when it resumes.
+            name: The state machine's name. Pausing a paused state machine has no effect.
+            timers: If True, the state machine's timers keep firing, and only its incoming and
+                outgoing packets are delayed, as in the Lifeguard paper's experiments. If False, the
+                state machine behaves like a stopped process, and handles its timeouts late when it
+                resumes.
         """
         self.expect(name, running=True)
         if name not in self._held:
@@ -212,7 +217,7 @@ class Network:
         return name in self._held
 
     def resume(self, name: str) -> None:
-        """Resume a paused machine: first its timers, then the inputs that waited, in order."""
+        """Resume a paused state machine: fire its overdue timers, then deliver buffered inputs."""
         self.expect(name)
         held = self._held.pop(name, None)
         if held is None:
@@ -226,9 +231,10 @@ class Network:
             function(*args)
 
     def held(self, name: str, function: Action, *args: Any, lossy: bool = True) -> bool:
-        """Return whether `name` is paused; if so, `function` is called when it is resumed.
+        """Return whether `name` is paused; if so, queue `function(*args)` until `name` resumes.
 
-        A `lossy` call is dropped if the buffer is full, like a datagram; streams are not lossy.
+        If `lossy` is true and the buffer is full, the call is dropped, like a datagram. Streams
+        pass `lossy=False`.
         """
         waiting = self._held.get(name)
         if waiting is None:
@@ -238,16 +244,16 @@ class Network:
         return True
 
     def reaches(self, source: str, to: str) -> bool:
-        """Return whether no cut and no partition lies between two machines, one way."""
+        """Return whether the link from `source` to `to` is free of cuts and partitions."""
         sides = self._sides
         return (source, to) not in self._cuts and sides.get(source, 0) == sides.get(to, 0)
 
     def loses(self) -> bool:
-        """Return whether a packet that is sent now is lost by chance."""
+        """Decide at random, using the configured loss probability, whether a packet is lost."""
         return self._loss > 0.0 and self.rng.random() < self._loss
 
     def lag(self, source: str, to: str) -> float:
-        """Return the latency of one packet."""
+        """Return a random latency in seconds for one packet from `source` to `to`."""
         low, high = self.latency
         seconds = low + (high - low) * self._random()
         if self._faulty:
@@ -264,7 +270,10 @@ class Network:
         heappush(self._queue, (time, self._count, action, name, what, args))
 
     def send(self, source: str, to: str, method: str, args: tuple[Any, ...]) -> None:
-        """Call an input of `to` after the link's latency; the packet may be lost or duplicated."""
+        """Send a packet that calls the input `method` of `to` after the link's latency.
+
+        The packet may be lost or duplicated.
+        """
         copies = 1
         if self._faulty:
             if self.held(source, self.send, source, to, method, args):
@@ -282,7 +291,7 @@ class Network:
                 self.tell(source, "sent", to=to, method=method, args=args, arrives=at)
 
     def enter(self, name: str, machine: Any) -> None:
-        """Start a state machine under a name that no running machine has."""
+        """Start a state machine under `name`, which must not belong to a running state machine."""
         assert name not in self.machines, f"{name} is already running"
         self.machines[name] = machine
         self._entered[name] = None
@@ -299,7 +308,11 @@ class Network:
         return self.machines.pop(name)
 
     def give(self, name: str, method: str, args: tuple[Any, ...], **options: Any) -> Any:
-        """Call an input of a machine now and route its outputs; return None if it can't run."""
+        """Call the input `method` of `name` now, route the outputs, and return the call's result.
+
+        If the state machine is paused, the call is buffered. The result is None if the state
+        machine is paused or is not running.
+        """
         if self._held and self.held(name, lambda: self.give(name, method, args, **options)):
             return None
         machine = self.machines.get(name)
@@ -310,7 +323,7 @@ class Network:
         return handle
 
     def pump(self, name: str) -> None:
-        """Route the outputs of a state machine and arm its deadline."""
+        """Route all pending outputs of a state machine, and schedule its next timeout."""
         machine = self.machines[name]
         while (output := machine.poll()) is not None:
             if self.witness is not None:
@@ -330,7 +343,7 @@ class Network:
             heappush(self._queue, (due, self._count, self._expire, name, due, None))
 
     def run(self, seconds: float) -> None:
-        """Let virtual time pass."""
+        """Run the simulation for `seconds` of virtual time."""
         if not isinstance(seconds, (int, float)) or isnan(seconds):
             raise ValueError(f"seconds must be a number, not {seconds!r}")
         end = max(self.now, self.now + seconds)
@@ -346,7 +359,8 @@ class Network:
         """Advance virtual time until `condition()` is true or `within` seconds have passed.
 
         Returns:
-            Whether the condition became true. It is checked every `every` seconds.
+            Whether the condition became true. The condition is checked at intervals of `every`
+            seconds.
         """
         end = self.now + within
         while not (holds := condition()) and self.now < end:
@@ -354,7 +368,7 @@ class Network:
         return holds
 
     def _expire(self, name: str, at: float, _: None) -> None:
-        if self._armed.get(name) != at:  # An earlier deadline replaced it, or the machine is gone.
+        if self._armed.get(name) != at:  # The entry is stale: superseded, or its node has crashed.
             return
         self._armed[name] = inf
         if name in self._stopped:

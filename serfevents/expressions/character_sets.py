@@ -84,7 +84,7 @@ class NamedClass:
 
 
 def unicode_class(name: str, *, negated: bool) -> NamedClass | None:
-    """Return the class of a category, such as `L` or `Lu`, of a script, or of `Any` character.
+    """Return the class for a Unicode category (such as `L` or `Lu`), a script, or `Any`.
 
     Names are case-sensitive and have no long forms, as in Go up to 1.24 and in RE2. The result is
     None if there is no such class.

@@ -1,12 +1,12 @@
 r"""A parser that compiles Go's (RE2's) regular expression syntax into programs.
 
-The parser accepts and rejects the same expressions as Go, and has a named reason for each
-rejection. It does not run programs. It reads an expression in one pass with an explicit stack, so
-deep nesting cannot exhaust Python's stack.
+Apart from the size limit in program.py, the parser accepts and rejects the same expressions as Go.
+Each rejection has a named reason. The parser does not run programs. It reads an expression in one
+pass with an explicit stack, so deep nesting cannot exhaust Python's stack.
 
-Sources: RE2's syntax page; Go's regexp/syntax (parse.go), flags `Perl`, as `regexp.MatchString`
-uses it. Where the two differ, this parser follows Go, because Serf is written in Go. They differ in
-`\C`, in non-ASCII group names, and in counts with a leading zero.
+Sources: RE2's syntax page; Go's regexp/syntax (parse.go) with the `Perl` flags, which
+`regexp.MatchString` uses. Where RE2 and Go differ, this parser follows Go, because Serf is written
+in Go. They differ in `\C`, in non-ASCII group names, and in counts with a leading zero.
 """
 
 from __future__ import annotations
@@ -181,7 +181,7 @@ class _Parser:
     # --- groups
 
     def _open(self) -> None:
-        """Read the beginning of a group, or flags for the rest of the open group."""
+        """Read the start of a group, or a flag change such as `(?i)` in the current group."""
         start = self._at
         outside = self._flags
         captures = True

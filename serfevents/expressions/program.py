@@ -67,7 +67,8 @@ class Fragment:
 
     Attributes:
         instructions: The fragment's instructions.
-        copies: How many copies of its innermost piece the counted repeats require; >= 1.
+        copies: The number of copies of the innermost subexpression that the fragment's nested
+            counted repeats expand to; >= 1.
         height: The nesting depth of operators; >= 1.
     """
 

@@ -5,10 +5,11 @@ parser.py implements the syntax. A search follows all possible matches simultane
 backtracks. It iterates over instructions instead of characters. For each instruction, the bits of
 one integer hold all text positions at which a match has reached that instruction.
 
-Cost: each instruction is one step for all positions together, so most searches take at most as many
-steps as the program has instructions. Only a repeat without an upper limit runs instructions again,
-for the positions that are new. A search that would take more than `STEPS_MAX` steps is rejected,
-and so is an expression whose program would exceed `SIZE_MAX`; RE2 and Go allow both.
+Cost: one step runs one instruction for all positions together, so most searches take at most as
+many steps as the program has instructions. Only a repeat without an upper limit runs instructions
+again, for newly reached positions. A search that would take more than `STEPS_MAX` steps is
+rejected, and so is an expression whose program would exceed `SIZE_MAX`. RE2 and Go accept such
+searches and expressions.
 
 An RE2 binding is not used, for three reasons: it is a compiled library, it differs from Go in the
 cases listed in parser.py, and its limits let one expression from a peer use megabytes. The tests
@@ -47,7 +48,7 @@ _WORD: Final = re.compile("[0-9A-Za-z_]")
 
 
 class _Text:
-    """A string, represented as the positions at which a match may pass each instruction.
+    """The string being searched, indexed by the positions at which each instruction matches.
 
     A position is before a character or at the end. Bit `n` of an integer represents position `n`.
 
@@ -68,7 +69,7 @@ class _Text:
         self.steps = 0
 
     def allows(self, instruction: CharacterSet | Assertion) -> int:
-        """Return the positions before the characters of a set, or where an assertion holds."""
+        """Return a bit mask of the positions at which a character set or an assertion matches."""
         places = self._known.get(instruction)
         if places is None:
             if isinstance(instruction, CharacterSet):

@@ -1,12 +1,12 @@
 """Encoding and decoding of records as lines of Serf's snapshot file.
 
-This module owns the format of one line. reader.py combines the lines, and snapshot.py decides when
-they are written.
+This module owns the format of one line. reader.py applies the lines to recover the state, and
+snapshot.py decides when lines are written.
 
-Each line is a record: `alive: NAME ADDRESS`, `not-alive: NAME`, `clock: N`, `event-clock: N`,
-`query-clock: N`, `leave`, `coordinate: JSON` of old versions, or a comment after `#`. A name may
-contain spaces, and the address begins after the last space. Names that are not UTF-8 are kept
-unchanged with `surrogateescape`.
+Each line is a comment that starts with `#`, or one record: `alive: NAME ADDRESS`,
+`alive-by-name: NAME`, `not-alive: NAME`, `clock: N`, `event-clock: N`, `query-clock: N` or `leave`.
+Old Serf versions also wrote `coordinate: JSON`. A name may contain spaces, and the address begins
+after the last space. Names that are not UTF-8 are kept unchanged with `surrogateescape`.
 
 Source: serf/snapshot.go replay and the functions that call tryAppend.
 """
@@ -72,7 +72,7 @@ def encode_record(record: Record) -> bytes:
 
 
 def decode_line(line: bytes) -> Record | None:
-    """Return the record of a line without its line break; None for a comment.
+    """Decode a line, given without its line break, into a record; return None for a comment.
 
     Raises:
         DecodeError: The line is malformed: `too-long`, `address`, `number` or `unknown`.

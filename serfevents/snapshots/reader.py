@@ -1,8 +1,8 @@
 """Parse a snapshot file incrementally, tolerating any content.
 
-The reader combines the lines, and reports the lines that it skips. It does no file I/O: the caller
-passes in bytes as it reads them. No content raises an exception, or uses more memory than
-`LINE_MAX` and `MEMBERS_MAX` allow.
+The reader applies the lines in order to recover the state, and reports the lines that it skips. It
+does no file I/O: the caller passes in bytes as it reads them. The reader never raises for malformed
+content, and `LINE_MAX` and `MEMBERS_MAX` bound its memory use.
 
 A file that was torn by a crash is valid up to its last line break, and the rest is ignored.
 Truncate the file at `Restored.end` before appending. A damaged line in the middle is skipped, as in
@@ -32,8 +32,8 @@ from serfevents.records import (
 )
 from serfevents.snapshots.lines import LINE_MAX, decode_line
 
-# The maximum number of members read from one file, which is about 30 MB. Further members are
-# skipped and reported.
+# The maximum number of members read from one file; that many members take about 30 MB. Further
+# members are skipped and reported.
 MEMBERS_MAX: Final = 100_000
 
 # Maximum number of damaged lines reported individually, and the bytes shown of each.
@@ -86,7 +86,8 @@ class SnapshotReader:
     r"""Reads one file: feed it with `receive`, and call `restored` at the end.
 
     Args:
-        rejoin_after_leave: Whether a `leave` is ignored; otherwise it voids all earlier lines.
+        rejoin_after_leave: If True, members and clocks are kept after a `leave` line. If False, a
+            `leave` line discards all earlier records.
 
     >>> reader = SnapshotReader()
     >>> reader.receive(b"alive: n1 127.0.0.1:79")

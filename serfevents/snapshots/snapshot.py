@@ -1,9 +1,10 @@
 """The snapshot file for crash recovery: the lines to append, and when to compact the file.
 
-`Snapshot` tracks the file's combined state and its size limit. It opens no files: it returns the
-bytes to append and the bytes to replace the file with, and the driver writes them.
+`Snapshot` tracks the state that the file's records describe, and the file's size limit. It opens no
+files: it returns the bytes to append and the bytes to replace the file with, and the driver writes
+them.
 
-The driver works as Serf does, except in how it replaces the file:
+A driver must follow these steps, which differ from Serf's only in how the file is replaced:
 
 1. At startup, read the file and its replacement, if they exist, with `SnapshotReader`. Call
    `starting_steps` and perform the returned steps. Create the `Snapshot` and the state machine from
@@ -56,7 +57,8 @@ class Snapshot:
     r"""The state of one member's snapshot file, including all appended lines.
 
     Args:
-        restored: The file's content; the file has been truncated at `restored.end`.
+        restored: The file's content. The caller must already have truncated the file to
+            `restored.end`.
         size_min: The size in bytes below which the file is never compacted; >= 0.
         rejoin_after_leave: Whether members stay listed after a graceful leave.
 
@@ -113,7 +115,7 @@ class Snapshot:
 
     @property
     def is_large(self) -> bool:
-        """Whether the file should be compacted, because it is too large or lacks lines."""
+        """Whether the file should be rewritten, because it exceeds `size_max` or lacks lines."""
         return self._is_incomplete or self._size > self.size_max
 
     @property
@@ -123,15 +125,19 @@ class Snapshot:
 
     @property
     def unwritable(self) -> int:
-        """Members omitted because their name has a line break or their address is not an IP."""
+        """The number of member records that were omitted because they cannot be encoded.
+
+        For example, a name may contain a line break, or an address may not be an IP address.
+        """
         return self._unwritable
 
     def append(self, record: Record) -> bytes:
-        """Return the bytes to append to the file for a record; empty if it changes nothing.
+        """Return the line to append to the file for `record`, or `b""` if no line is needed.
 
-        After a `Leave`, members and the clocks of events and queries are no longer recorded, as in
-        Serf, so that a restart does not join again. A member that cannot be encoded as a line is
-        omitted and counted. No exception is raised, because the data came from a peer.
+        As in Serf, only the membership clock is recorded after a `Leave`, so that a restarted
+        member does not rejoin. A member record that cannot be encoded as a line is omitted, and
+        counted in `unwritable`. Such a record raises no exception, because its data came from a
+        peer.
 
         Raises:
             ValueError: A Lamport time exceeds 64 bits.
@@ -154,10 +160,10 @@ class Snapshot:
         self._is_leaving = False
 
     def compacted(self) -> bytes:
-        """Return the shortest file with the same content. Pure. O(members).
+        """Return the contents of the shortest file that restores the same state. O(members).
 
-        Deviation: Serf's compaction drops the leave record. Here a `leave` line precedes the
-        clocks, which preserves both the leave and the clocks.
+        The call changes no state. Deviation: Serf's compaction drops the leave record. Here a
+        `leave` line precedes the clocks, which preserves both the leave and the clocks.
         """
         records: list[Record] = [Alive(name, address) for name, address in self._alive.items()]
         if self._is_leaving:
@@ -174,7 +180,10 @@ class Snapshot:
         self._is_incomplete = True
 
     def replaced(self) -> None:
-        """Report that `compacted` has replaced the file, with nothing appended in between."""
+        """Report that the file was replaced with the result of `compacted`.
+
+        The caller must not have called `append` between `compacted` and this method.
+        """
         self._is_incomplete = False
         self._size = self._compacted_size = len(self.compacted())
 
@@ -195,7 +204,7 @@ class Snapshot:
                 assert_never(record)
 
     def _add(self, record: Record) -> None:
-        """Apply a written record to the combined state."""
+        """Apply a written record to the tracked members and clocks."""
         match record:
             case Alive(name, address):
                 self._alive[name] = address

@@ -84,7 +84,7 @@ def replacing_steps(path: str, content: bytes) -> tuple[Step, ...]:
 
     Args:
         path: The path of the snapshot file.
-        content: `Snapshot.compacted()`.
+        content: The result of `Snapshot.compacted()`.
     """
     replacement = path + REPLACEMENT_SUFFIX
     return (
@@ -98,10 +98,10 @@ def replacing_steps(path: str, content: bytes) -> tuple[Step, ...]:
 def starting_steps(
     path: str, current: Restored | None, replacement: Restored | None
 ) -> tuple[Restored, tuple[Step, ...]]:
-    """Return the initial content, and the steps that leave only that content in the file.
+    """Choose between the snapshot file and its replacement at startup, and plan the cleanup.
 
-    The replacement is chosen only if the file is missing or has no complete line. Serf can leave
-    the file in that state; these steps never do.
+    The replacement is chosen only if the snapshot file is missing or has no complete line. A crash
+    of Serf can leave the file in that state, but a crash during `replacing_steps` cannot.
 
     Args:
         path: The path of the snapshot file.
@@ -109,7 +109,8 @@ def starting_steps(
         replacement: The content of the file at `path` + `REPLACEMENT_SUFFIX`, if there is one.
 
     Returns:
-        The content, and the steps after which lines may be appended to the file.
+        The chosen content, and the steps that the driver must perform before it appends to the
+        file.
     """
     spare = path + REPLACEMENT_SUFFIX
     if replacement is not None and replacement.end and not (current and current.end):

@@ -2,7 +2,8 @@
 
 `Cluster` replaces the membership layer: it simulates gossip, direct messages and push/pulls, and
 the test chooses the membership events. The same seed produces the same run. To test with the real
-membership layer, run a state machine that combines both layers in `memberlist.testing`.
+membership layer, wrap a `SerfEvents` and a `Memberlist` in one state machine, and run that state
+machine in `memberlist.testing`.
 
     start(3) / add("n4") / join("n4", "n1", replay=True)      start and join members
     fire("n1", "deploy", b"v1") / ask("n2", "load", b"")      checked events and queries

@@ -48,25 +48,26 @@ class Report(Enum):
 
 
 class Cluster(Network):
-    """Members in virtual time, named `n1` and so on.
+    """A cluster of `SerfEvents` members (`n1`, `n2`, ...) that runs in virtual time.
 
-    The simulated membership layer does what memberlist does for Serf. In each `gossip_interval` it
-    sends a packet to `gossip_nodes` random members, and it sends each payload `retransmit_mult` x
-    ceil(log10(n + 1)) times. It delivers direct messages, and does a push/pull with one member in
-    each `push_pull_interval`. Links lose, duplicate and delay packets; a push/pull fails only
-    because of a cut or a pause. The layer reports joins, leaves, and whatever is passed to
-    `notify`.
+    A simulated membership layer replaces memberlist. In each `gossip_interval`, every member sends
+    a packet to `gossip_nodes` random members. Each payload is sent `retransmit_mult` x ceil(log10(n
+    + 1)) times. The layer also delivers direct messages, and runs a push/pull between each member
+    and a random peer in each `push_pull_interval`. Links may lose, duplicate and delay packets, but
+    those faults do not affect push/pulls, which fail only if a link is cut or a member is paused or
+    stopped. The layer reports joins, leaves and tag changes automatically. Use `notify` to report a
+    failure.
 
     Attributes:
         config: The configuration of every member.
-        trace: Each event as (time, name, output).
+        trace: Each event that a member emitted, as `(time, member, event)`.
         messages: The number of packets sent, including lost packets.
-        fired: Each event as (time, name, (Lamport time, name, payload)).
+        fired: Each user event sent with `fire`, as `(time, member, (ltime, name, payload))`.
         files: The snapshot of each member, which survives a crash.
         keyrings: The keys of each member, the primary first; they survive a crash too.
         invariants: The invariant checker; None if checks are disabled.
-        on_event: Called with a name and an event after the event was recorded. The callback may
-            call the cluster.
+        on_event: Called with a member's name and each event of that member, after the event was
+            recorded. The callback may call the cluster's methods.
     """
 
     def __init__(
@@ -102,8 +103,8 @@ class Cluster(Network):
             buffer: Maximum number of packets buffered for a paused member; further packets are
                 lost.
             check: Whether to check invariants at every step.
-            check_every: Interval in steps at which a state machine checks its own invariants; 0 for
-                never.
+            check_every: The number of steps between calls of a state machine's `check_invariants`;
+                0 disables the calls.
         """
         super().__init__(seed, latency=latency, buffer=buffer)
         self.config = config or Config(snapshot=True)
@@ -133,7 +134,8 @@ class Cluster(Network):
         self._addresses: dict[str, Address] = {}
         self._names: dict[Address, str] = {}
         self._deaf: dict[str, frozenset[int]] = {}
-        # For each member, the time and the Lamport time from which it must receive every event.
+        # For each member, the virtual time and the Lamport time from which the member must receive
+        # every event.
         self._owed: dict[str, tuple[float, int]] = {}
         # The newest report that each observer received about each member. Older reports are
         # ignored.
@@ -165,10 +167,11 @@ class Cluster(Network):
         return {each.name: each.status.name.lower() for each in self.machine(name).members}
 
     def disagreement(self, among: Iterable[str] | None = None) -> str:
-        """Return the first status that is wrong or on which members differ; "" if there is none.
+        """Describe the first status that is wrong or disputed; return "" if there is none.
 
-        Running members that have not left must be listed as alive, and no other member may be. All
-        members that know a departed member must agree on whether it left or failed.
+        Every running member that has not left must be listed as alive. No other member may be
+        listed as alive or leaving. All members that know a departed member must agree on whether it
+        left or failed.
 
         Args:
             among: The members that should agree; None means all running members.
@@ -195,12 +198,12 @@ class Cluster(Network):
             raise InvariantBroken("convergence", f"at {self.now:.3f}: {difference}")
 
     def missing(self) -> str:
-        """Return the first event that a live member did not receive; empty if there is none.
+        """Describe the first event that a live member did not receive; return "" if there is none.
 
-        A member is live for an event if it has run, and been a member of the cluster, ever since
-        the event was fired. An event that no live member received may have been lost in a crash,
-        and is ignored. An event is also ignored if its Lamport time precedes the member's snapshot,
-        or precedes a join without replay.
+        A member is live for an event if it has been running and in the cluster ever since the event
+        was fired. An event that no live member received is ignored, because it may have been lost
+        in a crash. A member also need not receive an event that is older than its snapshot, or
+        older than its join without replay.
         """
         assert self.invariants is not None, "deliveries are recorded with check=True only"
         for time, origin, event in self.fired:
@@ -233,7 +236,10 @@ class Cluster(Network):
     # --- members
 
     def start(self, count: int, *, warm: bool = True) -> list[str]:
-        """Start `count` members and return their names; with `warm`, they start as one cluster."""
+        """Start `count` members and return their names.
+
+        If `warm` is true, the members already know each other. Otherwise each member starts alone.
+        """
         first = len(self._addresses) + 1
         names = [self.add(f"n{number}") for number in range(first, first + count)]
         if warm:
@@ -300,7 +306,7 @@ class Cluster(Network):
         return name
 
     def join(self, name: str, *seeds: str, replay: bool = False) -> int:
-        """Join a member to the named seeds, and report the join to all members that they know.
+        """Join a member to the named seeds, and report the join to the members known to the seeds.
 
         Args:
             name: The member that joins; nothing happens if it is paused.
@@ -339,7 +345,7 @@ class Cluster(Network):
             self.at(at, self._reported, observer, life, (self._reports, report, subject, facts))
 
     def settle(self) -> None:
-        """Report to all running members which members are running, failed or left."""
+        """Give every running member the correct view of which members are alive, failed or left."""
         running = self._running()
         self._reports += 1
         for observer in running:
@@ -365,13 +371,13 @@ class Cluster(Network):
         return True
 
     def drop(self, name: str, *types: int) -> None:
-        """Drop a member's incoming messages of these types; an empty list stops the dropping."""
+        """Drop a member's incoming messages of the given types; pass no types to stop dropping."""
         self.expect(name, running=True)
         self._deaf[name] = frozenset(types)
         self._host(name).deaf = self._deaf[name]
 
     def fire(self, name: str, event: str, payload: bytes, *, coalesce: bool = True) -> int:
-        """Fire an event that every member must receive; return the event's Lamport time."""
+        """Fire an event and return its Lamport time; `check_delivery` will check its delivery."""
         before = self._event_time(name)
         ltime: int = self.call(name, "fire", event, payload, coalesce=coalesce)
         self.fired.append((self.now, name, (ltime, event, payload)))
@@ -553,7 +559,7 @@ class Cluster(Network):
         self.at(self.now + self._push_pull_interval, self._push_pull, name, life)
 
     def _meet(self, name: str, seed: str) -> bool:
-        """Join a member through a seed, from which it learns all members that the seed knows."""
+        """Join member `name` through `seed`, and introduce it to all members that `seed` knows."""
         if not self._connects(name, seed):
             return False
         known = {other: None for other in (seed, *self._host(seed).alive) if other in self.machines}
@@ -615,7 +621,7 @@ class Cluster(Network):
         return int(self.machine(name).statistics()["event_time"])
 
     def _living(self, name: str, life: int) -> Host | None:
-        """Return the host of a member, unless that run of the member has ended."""
+        """Return a member's `Host`, or None if the member crashed or restarted after run `life`."""
         host: Host | None = self.machines.get(name)
         return host if host is not None and host.life == life else None
 

@@ -1,8 +1,8 @@
 """One run of one member: its state machine, and the state of its simulated driver.
 
-This module owns the process between the transport and the state machine: its gossip queue, the
-members that it considers alive, and the message types that it drops. The network kernel treats this
-process as the state machine.
+A `Host` simulates the process between the network and the state machine. It holds the member's
+gossip queue, the members that it considers alive, and the message types that it drops. `Network`
+treats the `Host` as the state machine.
 """
 
 from __future__ import annotations
@@ -63,11 +63,11 @@ class Host:
 
     Attributes:
         machine: The state machine that the factory created.
-        life: A number that identifies this start among the starts of all members.
+        life: A unique number for this run of the member; a restart gets a new number.
         address: The member's address.
         queue: The broadcasts that the member gossips.
         phase: The time of the member's first gossip round, in seconds.
-        round: The newest round that was scheduled.
+        round: The number of the latest gossip round that was scheduled.
         ticking: Whether the next gossip round is scheduled.
         alive: The other members that the membership layer considers alive.
         deaf: The message types that the member drops.

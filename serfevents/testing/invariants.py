@@ -24,7 +24,7 @@ from serfevents.records import Recovered
 from serfevents.wire.codec import decode_join, decode_leave
 from serfevents.wire.messages import MessageType
 
-#: Maximum outputs for one input, in addition to a few for each member and buffered event.
+#: One input may produce at most this many outputs, plus an allowance per member and buffered event.
 OUTPUTS_MAX: Final = 200
 
 #: For each kind of member change, the changes that may precede it when changes are not coalesced.
@@ -53,7 +53,7 @@ class InvariantBroken(AssertionError):
 
 
 class _Life:
-    """The record of one member since it started."""
+    """The history that the checker keeps for one member since its latest start."""
 
     def __init__(self, recovered: Recovered) -> None:
         self.floor = recovered.event_clock
@@ -75,10 +75,10 @@ class Invariants:
 
     | rule | meaning |
     |---|---|
-    | `exactly-once` | no event is delivered twice between restarts, or from before the snapshot |
+    | `exactly-once` | a member never delivers an event twice, or one that its snapshot covers |
     | `order` | an event's Lamport time exceeds that of every event its origin fired or received |
-    | `clock` | no Lamport clock decreases, and each is ahead of every delivered message |
-    | `query` | no query arrives twice or counts a member twice; each finishes once, in time |
+    | `clock` | no Lamport clock decreases, and the event clock exceeds every delivered event |
+    | `query` | queries and responses are reported once; each query finishes once, by its deadline |
     | `status` | each reported change of a member is valid after the previous change |
     | `rebroadcast` | no intent is forwarded twice, unless its member rejoined in between |
     | `bounded` | no input causes a flood of outputs |
@@ -89,9 +89,10 @@ class Invariants:
         """Initialise with no members.
 
         Args:
-            every: Interval in steps at which a state machine checks its own invariants; 0 for
-                never.
-            coalesced: Whether changes of members are coalesced, and so may skip a step.
+            every: The number of steps between calls of a state machine's `check_invariants`; 0
+                disables the calls.
+            coalesced: Whether member changes are coalesced. If so, the `status` rule is not
+                checked.
             events_max: The maximum number of events that one input may deliver.
         """
         self._every = every
@@ -161,7 +162,7 @@ class Invariants:
                 pass
 
     def stepped(self, name: str, machine: Any, now: float) -> None:
-        """Check one state machine after an input whose outputs were all seen.
+        """Check a state machine after an input, once all its outputs were passed to `saw`.
 
         Raises:
             InvariantBroken: The state machine breaks a rule.

@@ -251,7 +251,7 @@ def decode_key_response(payload: bytes) -> KeyResponse:
 
 
 def _endpoint(address: Address | None, name: str) -> Address:
-    """Return the host and port to encode: none for a member that is addressed by name."""
+    """Return the host and port to encode, or `("", 0)` for a member that is addressed by name."""
     return ("", 0) if address is None or address == (name, 0) else address
 
 

@@ -71,7 +71,7 @@ def encode_bytes(value: bytes) -> bytes:
 
 
 def encode_text(value: str) -> bytes:
-    """Encode a string as raw UTF-8; surrogate escapes become the original bytes."""
+    """Encode a string as a UTF-8 raw value, restoring invalid bytes with `surrogateescape`."""
     return encode_raw(value.encode("utf-8", "surrogateescape"))
 
 
@@ -115,12 +115,12 @@ def encode_map(pairs: Iterable[tuple[str, bytes]]) -> bytes:
 
 
 def decode_fields(data: bytes) -> Fields:
-    """Return the map that `data` begins with; nil is a map without fields.
+    """Decode the msgpack map at the start of `data`; nil is decoded as an empty map.
 
     Bytes after the map are ignored, as in Serf.
 
     Args:
-        data: At most `MESSAGE_SIZE_MAX` bytes.
+        data: The encoded map, which may have at most `MESSAGE_SIZE_MAX` bytes.
 
     Raises:
         DecodeError: `too-large`, or `malformed`.

@@ -50,8 +50,8 @@ class QueryFlag(IntFlag):
     NO_BROADCAST = 2
 
 
-# The flags as plain integers. Every query and response is tested, and `&` on an IntFlag runs slow
-# Python code.
+# The flags as plain integers. The flags of every query and response are tested, and `&` on an
+# IntFlag runs slow Python code.
 FLAG_ACK: Final = QueryFlag.ACK.value
 FLAG_NO_BROADCAST: Final = QueryFlag.NO_BROADCAST.value
 
@@ -103,8 +103,8 @@ class Query:
     Attributes:
         ltime: Lamport time of the query clock. Together with `id`, it identifies the query.
         id: A random number, u32.
-        address: The address for responses; None if the bytes were not an address.
-        source: The name of the member that sent the query; empty from members that don't send it.
+        address: The address for responses; None if the message has no valid address.
+        source: The name of the member that sent the query; empty if the sender omitted its name.
         filters: Encoded filters, all of which must match.
         flags: See `QueryFlag`.
         relay_factor: The number of additional members, 0 to 255, that relay each response.
@@ -149,7 +149,7 @@ class Relay:
     """A response that another member should relay.
 
     Attributes:
-        address: The receiver's address; None if the bytes were not an address.
+        address: The receiver's address; None if the message has no valid address.
         name: The receiver's name; empty if not given.
         message: The message to pass on, type byte first.
     """
@@ -168,7 +168,10 @@ class NodeFilter:
 
 @frozen
 class TagFilter:
-    """A filter that selects members whose tag matches the expression; a missing tag is empty."""
+    """A filter that selects the members whose value of `tag` matches `expression`.
+
+    A missing tag is treated as an empty string.
+    """
 
     tag: str
     expression: str
@@ -183,11 +186,11 @@ class ConflictResponse:
 
     Attributes:
         name: The disputed name.
-        address: The recorded address; None if the bytes were not an address.
+        address: The recorded address; None if the message has no valid address.
         tags: The recorded tags, as pairs.
         status: The recorded status, as Serf's number.
-        versions: The minimum, maximum and current protocol version, then the delegate's three
-            versions.
+        versions: Six bytes: memberlist's minimum, maximum and current protocol version, followed by
+            the same three versions of Serf.
     """
 
     name: str
@@ -223,15 +226,16 @@ class KeyResponse:
 
 @define
 class PushPull:
-    """A member's whole view, exchanged periodically.
+    """A member's clocks, member statuses and recent events, as exchanged in a push/pull.
 
     Attributes:
         ltime: The sender's member clock.
         status_ltimes: The Lamport time of the newest intent that the sender knows for each member.
         left: Members that left.
-        leaving: Members that are about to leave, with the intent in `status_ltimes`; Serf itself
-            does not send this field.
-        staying: Members whose join intent in `status_ltimes` has the Lamport time of a leave.
+        leaving: The members that are about to leave; `status_ltimes` has the times of their leave
+            intents. Serf itself does not send this field.
+        staying: The members whose join intent has the same Lamport time as a leave intent, and so
+            overrides that leave. Serf itself does not send this field.
         event_ltime: The sender's event clock.
         events: The events in the sender's buffer, in any order.
         query_ltime: The sender's query clock.

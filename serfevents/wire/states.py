@@ -33,7 +33,7 @@ from serfevents.wire.messages import MessageType, PushPull, UserEvent
 
 _PUSH_PULL: Final = bytes([MessageType.PUSH_PULL])
 
-#: Maximum Lamport times in a peer's event buffer; Serf's default is 512.
+#: Maximum number of Lamport times in a peer's event buffer; Serf's default is 512.
 SLOTS_MAX: Final = 65536
 #: Maximum number of fields in one map.
 FIELDS_MAX: Final = 64
@@ -44,7 +44,8 @@ _by_ltime = attrgetter("ltime")
 def encode_state(state: PushPull) -> bytes:
     """Encode a push/pull state. O(members + events).
 
-    Empty slots of the event buffer are left out, as a receiver sorts by Lamport time.
+    Empty slots of the event buffer are omitted, because the receiver uses each event's Lamport time
+    and not its position.
     """
     events = sorted(state.events, key=_by_ltime)
     slots = [_encode_slot(ltime, group) for ltime, group in groupby(events, key=_by_ltime)]
@@ -87,7 +88,7 @@ def decode_state(data: bytes, *, size_max: int, members_max: int, events_size_ma
         data: The whole state, type byte first.
         size_max: Maximum size in bytes.
         members_max: Maximum number of members that the state may list.
-        events_size_max: Maximum number of bytes of names and payloads of events.
+        events_size_max: Maximum total size of the events' names and payloads, in bytes.
 
     Raises:
         DecodeError: `unknown-type`, `malformed`, `bad-field` or `too-large`.
@@ -192,7 +193,7 @@ class _StateReader:
         return event
 
     def _fields(self) -> int:
-        """Read the number of fields; the structs of all versions have far fewer than the limit."""
+        """Read a map's field count; no Serf version sends nearly as many as `FIELDS_MAX`."""
         count: int = self._unpacker.read_map_header()
         if count > FIELDS_MAX:
             raise DecodeError("too-large", f"a map with {count} fields")
