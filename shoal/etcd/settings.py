@@ -321,7 +321,7 @@ def _url(flag: str, text: str) -> Url:
         host, port = parts.hostname, parts.port
     except ValueError:
         host = port = None
-    if parts.scheme not in ("http", "https") or host is None or port is None or parts.path:
+    if host is None or port is None or parts.scheme not in ("http", "https") or parts.path:
         raise ConfigurationError(
             f"--{flag}: {text!r} must be a URL with a port, such as http://10.0.0.5:2379"
         )

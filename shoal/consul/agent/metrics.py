@@ -231,4 +231,4 @@ def _process(agent: Agent) -> Iterator[Family]:
     if size:
         yield gauge("process_open_fds", "Open files.", len([*Path("/proc/self/fd").iterdir()]))
         yield gauge("process_virtual_memory_bytes", "Its address space.", size)
-        yield gauge("process_resident_memory_bytes", "Its memory.", resident)
+        yield gauge("process_resident_memory_bytes", "Resident memory in bytes.", resident)

@@ -79,7 +79,7 @@ def _peers(backend: Backend) -> Iterator[Family]:
 
 
 def _watches(backend: Backend, watching: Watching) -> Iterator[Family]:
-    yield gauge("etcd_debugging_mvcc_watcher_total", "Watches.", backend.etcd.watch_count)
+    yield gauge("etcd_debugging_mvcc_watcher_total", "Number of watches.", backend.etcd.watch_count)
     yield gauge("etcd_debugging_mvcc_watch_stream_total", "Watch streams.", watching.stream_count)
 
 
@@ -103,7 +103,7 @@ def _state(backend: Backend) -> Iterator[Family]:
     yield gauge(f"{server}_proposals_applied_total", "The last applied entry.", backend.copy.index)
     pending = raft.last_index - backend.copy.index
     yield gauge(f"{server}_proposals_pending", "Entries that are not applied.", pending)
-    yield gauge(f"{server}_quota_backend_bytes", "The quota.", backend.quota)
+    yield gauge(f"{server}_quota_backend_bytes", "Storage quota in bytes.", backend.quota)
     yield gauge(
         f"{server}_version", "1, labelled with the version.", {VERSION: 1}, "server_version"
     )
@@ -122,14 +122,14 @@ def _state(backend: Backend) -> Iterator[Family]:
         etcd.compacted_revision,
     )
     yield gauge("etcd_mvcc_db_total_size_in_bytes", "Database size in bytes.", size)
-    yield gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same.", size)
-    yield gauge("etcd_debugging_mvcc_keys_total", "Keys.", backend.copy.store.count(""))
+    yield gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Used database size in bytes.", size)
+    yield gauge("etcd_debugging_mvcc_keys_total", "Number of keys.", backend.copy.store.count(""))
     yield gauge("etcd_debugging_mvcc_current_revision", "The revision.", etcd.revision)
     leases = len(etcd.lease_leases().leases)
-    yield gauge("etcd_debugging_lease_total", "Leases.", leases)
+    yield gauge("etcd_debugging_lease_total", "Number of leases.", leases)
     for name, what, times in (
         ("etcd_disk_wal_fsync_duration_seconds", "Latency of log fsyncs.", node.timings.syncs),
-        ("etcd_disk_backend_commit_duration_seconds", "Writes.", node.timings.commits),
+        ("etcd_disk_backend_commit_duration_seconds", "Latency of commits.", node.timings.commits),
     ):
         yield Family(name, "histogram", what, tuple(times.histogram()))
 
@@ -145,6 +145,6 @@ def _process() -> Iterator[Family]:
         resident = int(status.read_text().split()[1]) * resource.getpagesize()
         files = sum(1 for _ in Path("/proc/self/fd").iterdir())
         yield gauge("process_open_fds", "Open files.", files)
-    yield gauge("process_resident_memory_bytes", "Memory.", resident)
+    yield gauge("process_resident_memory_bytes", "Resident memory in bytes.", resident)
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     yield gauge("process_max_fds", "File descriptor limit.", limit)

@@ -153,6 +153,7 @@ def test_the_flags_of_etcd_3_6_are_understood() -> None:
         ("--snapshot-count=many", "--snapshot-count"),
         ("--client-cert-auth=maybe", "--client-cert-auth"),
         ("--client-cert-auth", "--trusted-ca-file"),
+        ("--listen-client-urls=http://[bad --advertise-client-urls=http://a:1", "URL with a"),
         ("--listen-client-urls=10.0.0.1:2379 --advertise-client-urls=http://a:1", "URL with a"),
         ("--listen-client-urls=http://10.0.0.1:2379", "--advertise-client-urls is required"),
         ("--listen-client-urls=https://a:1 --advertise-client-urls=https://a:1", "--cert-file"),
