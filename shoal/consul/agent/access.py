@@ -38,8 +38,9 @@ class AccessCache:
 
     Args:
         link: The client that reads the replicated state.
-        down_policy: The policy while no server responds. "allow" permits everything, "deny" permits
-            nothing, and any other value keeps using cached permissions after they expire.
+        down_policy: The policy that applies to requests while no server responds. "allow" permits
+            everything, "deny" permits nothing, and any other value keeps using cached permissions
+            after they expire.
         default_policy: The ACL default policy. A server that has no leader yet applies this policy
             if `down_policy` is neither "allow" nor "deny".
     """
@@ -84,7 +85,7 @@ class AccessCache:
         return access
 
     async def _local(self, secret: str) -> Access | None:
-        """Return a token's permissions from this server's own state; None on a client."""
+        """Return a token's permissions from this server's replica, or None on a client agent."""
         try:
             return await self._link.access(secret)
         except ConsulError as error:

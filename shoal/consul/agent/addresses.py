@@ -158,7 +158,10 @@ def _default(places: Places) -> Places:
 
 
 def _private(places: Places) -> Places:
-    """Return the routable private addresses, with those of the default interface first."""
+    """Return the private addresses, except loopback and link-local addresses.
+
+    The addresses of the interface with the default route come first.
+    """
     first = _default(places)
     rest = [place for place in places if place not in first]
     return [each for each in first + rest if each.is_forwardable and each.address.is_private]
@@ -189,7 +192,10 @@ def _fits(place: Place, kind: str, wanted: str) -> bool:
 
 
 def _sort(places: Places, keys: str) -> Places:
-    """Sort by comma-separated attributes; a minus sign reverses the order."""
+    """Sort addresses by the comma-separated attribute names in `keys`.
+
+    A minus sign before a name reverses the order for that attribute.
+    """
     for key in reversed(keys.split(",")):
         name = key.strip().lstrip("+-")
         if name != "default":

@@ -1,12 +1,12 @@
 """An agent: its node, its state, and the methods that the HTTP and DNS interfaces use.
 
 The whole agent runs on one event loop. By contrast, `shoal.Node` runs its protocols in a background
-thread, because an application may block the application's event loop. In an agent, only request
-handlers could block the loop, and the handlers read the state directly.
+thread, because application code may block the event loop. In an agent, only request handlers could
+block the loop, and the handlers read the state directly.
 
-A background thread would cost two thread switches per request. A long request would then either
-stall the protocols anyway, or read data while the data changes. Long operations instead yield to
-the event loop regularly: see `web.response.in_turns`.
+A background thread would cost two thread switches per request. Even with that thread, a long
+request would either stall the protocols or read data that the thread is changing. Long operations
+instead yield to the event loop regularly: see `web.response.in_turns`.
 """
 
 from __future__ import annotations
@@ -118,10 +118,11 @@ class Agent:
         tokens: The agent's own tokens: "default", "agent", "agent_master", "replication".
         replication: Copies the primary datacenter's ACL records. Set only on a server of a
             secondary datacenter that has ACLs enabled.
-        ready: Set on a server when the cluster has had a leader for the first time. A client agent
+        ready: An event that a server sets as soon as the cluster first has a leader. A client agent
             sets the event at startup.
-        settled: Set when this node is in the catalog and, on the leader, is also marked healthy.
-        over: Set when the agent has to stop.
+        settled: An event that is set once this node is in the catalog. On the leader, the node must
+            also be marked healthy.
+        over: An event that is set when the agent must stop.
     """
 
     def __init__(
@@ -253,7 +254,7 @@ class Agent:
             )
 
     async def _serve(self) -> None:
-        """Open the HTTP and DNS listeners in `ServingAgent`; the base class opens none."""
+        """Do nothing; `ServingAgent` overrides this method to open the HTTP and DNS listeners."""
 
     async def _work(self) -> None:
         """Run the background tasks that last until the agent stops."""
@@ -369,8 +370,9 @@ class Agent:
     ) -> Reply:
         """Run a read as `read` does, and return its result as a cached `JsonBody`.
 
-        `render`, if given, converts the result to the value of the response. The request's path and
-        query parameters are the cache key, so `render` and `args` must not depend on anything else.
+        `render`, if given, converts the result to the value of the response. The request's path,
+        query parameters and token are the cache key, so `render` and `args` must not depend on
+        anything else.
 
         Raises:
             ConsulError: The function or `render` rejected the request.
@@ -422,7 +424,10 @@ class Agent:
         self.sync.try_again()
 
     def token(self, request: Request) -> str:
-        """Return the secret of the request's token; without one, the default token's secret."""
+        """Return the secret of the request's token.
+
+        If the request has no token, return the secret of the agent's default token.
+        """
         return request.token or self.tokens.get("default", "")
 
     def own_token(self) -> str:

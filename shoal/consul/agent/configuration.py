@@ -123,7 +123,7 @@ def _read_fragment(text: str) -> dict[str, Any]:
 
 
 def _read_content(path: Path | str, content: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
-    """Yield the settings in a file, with the attribute names of `Settings`."""
+    """Yield each setting in a file as a pair of a `Settings` attribute name and a value."""
     found: dict[str, Any] = {}
     try:
         for written, value in content.items():
@@ -145,7 +145,10 @@ def _read_content(path: Path | str, content: Mapping[str, Any]) -> Iterator[tupl
 
 
 def _read_value(written: str, value: Any) -> Iterator[tuple[str, Any]]:
-    """Yield the settings of one configuration key, which is case-insensitive."""
+    """Yield the `Settings` attribute names and values that one configuration key sets.
+
+    The key `written` is case-insensitive.
+    """
     name = written.lower()
     if (key := _BY_KEY.get(name)) is not None:
         if isinstance(value, Mapping):
@@ -224,7 +227,10 @@ def _misfits(settings: Settings, *, is_bootstrap: bool) -> Iterator[str]:
 
 
 def _broken_promises(settings: Settings) -> Iterator[str]:
-    """Yield errors for unsupported encryption settings, unless a gossip key is configured."""
+    """Yield an error for each unsupported encryption setting that is in use.
+
+    If a gossip key is configured, yield no errors, because that key encrypts all traffic.
+    """
     for name in PROMISES.intersection(settings.without_effect):
         if not settings.encrypt:
             reason = "servers do not issue certificates; set 'encrypt' to encrypt all traffic"

@@ -133,7 +133,7 @@ def debug_config(agent: Agent) -> dict[str, Any]:
 
 
 def _urls(address: tuple[str, int], *schemes: str) -> list[str]:
-    """Return the URL of `address` for each scheme; an empty list if the port is 0."""
+    """Return one URL of `address` for each of `schemes`, or an empty list if the port is 0."""
     return [f"{scheme}://{format_address(address)}" for scheme in schemes if address[1]]
 
 

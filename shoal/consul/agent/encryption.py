@@ -28,7 +28,8 @@ class AgentCertificates:
 
     Args:
         settings: The agent's settings.
-        keys: Returns the gossip keys of all the agent's pools; no keys if gossip is unencrypted.
+        keys: A function that returns the gossip keys of all the agent's pools. The function returns
+            no keys if gossip is unencrypted.
         datacenter: The datacenter of the servers to connect to.
     """
 
@@ -42,7 +43,7 @@ class AgentCertificates:
 
     @property
     def allows_plain(self) -> bool:
-        """Whether unencrypted connections are accepted; possible only without a gossip key."""
+        """Whether unencrypted connections are accepted, which is never true with a gossip key."""
         return not self._keys() and not self._verifies_incoming
 
     def accepting(self) -> TlsStream:

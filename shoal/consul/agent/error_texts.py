@@ -20,7 +20,7 @@ def several(*errors: str) -> str:
 
 
 def not_joined(reasons: Mapping[str, str]) -> str:
-    """Return the reason for a failed join, or "" if the only address was this agent's.
+    """Return the reason for a failed join, or "" if the agent only tried to join itself.
 
     Args:
         reasons: The failure reason for each address that was tried.

@@ -105,7 +105,10 @@ class Events:
             self._news = asyncio.Event()
 
     def _is_for_us(self, event: dict[str, Any]) -> bool:
-        """Return whether this node and one of its services match an event's filters."""
+        """Return whether an event's node, service and tag filters all match this agent.
+
+        The service and tag filters must both match the same local service.
+        """
         try:
             node, service, tag = (
                 compile_expression(event[name]) if event[name] else None for name, _ in _FILTERS

@@ -163,7 +163,7 @@ def _joined(value: Any, path: str) -> Any:
 
 
 def _fields(content: Mapping[str, Any], path: str = "") -> dict[str, Any]:
-    """Return the fields that are set; as in Consul, null means unset."""
+    """Return the normalised fields of `content`, omitting null fields as Consul does."""
     return {
         name: _joined(value, f"{path}.{name}".lower().removeprefix("."))
         for name, value in content.items()

@@ -51,7 +51,7 @@ class CatalogKeeper:
         self._twins.clear()
 
     async def look(self) -> None:
-        """Write each member whose status, address or ID has changed to the catalog."""
+        """Update the catalog for each member whose status, address or ID has changed."""
         for peer in self._node.known:
             state = peer.status, peer.address, peer.tags.get("id")
             if self._written.get(peer.name) == state or peer.tags.get("dc") != self._datacenter:

@@ -62,7 +62,7 @@ class _Follower(logging.Handler):
     """A log subscriber, which buffers lines for one reader.
 
     Attributes:
-        lines: The lines that are not read yet.
+        lines: The log lines that the reader has not read yet.
         without: The logger's level when there are no subscribers.
     """
 

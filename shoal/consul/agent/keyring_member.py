@@ -86,7 +86,7 @@ class KeyringMember(MemberCore):
             del self._key_operations[number]
 
     def _refuse_key(self, text: str) -> KeysAnswered:
-        """Return the responses to an invalid key: the same error from every member."""
+        """Return a result in which every live member rejects a key with the error `text`."""
         names = [peer.name for peer in self.known if peer.status is Status.ALIVE]
         count, said = len(names), tuple((name, text) for name in names if text)
         return KeysAnswered(0, "", count, count, len(said), said, (), ())

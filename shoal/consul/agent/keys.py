@@ -104,12 +104,15 @@ def path(value: Any) -> Path:
 
 
 def own_token(name: str) -> Callable[[Any], dict[str, str]]:
-    """Return a function that reads a pre-1.4 setting such as `acl_token` as the token `name`."""
+    """Return a function that reads a setting as the secret of the agent's token `name`.
+
+    Such settings, for example `acl_token`, predate Consul 1.4.
+    """
     return lambda value: {name: read_text(value)}
 
 
 def tagged(name: str) -> Callable[[Any], dict[str, str]]:
-    """Return a function that reads one of the node's tagged addresses."""
+    """Return a function that reads a setting as the node's tagged address `name`."""
 
     def address(value: Any) -> dict[str, str]:
         return {name: read_text(value)}

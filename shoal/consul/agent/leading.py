@@ -103,7 +103,11 @@ class Leadership:
                         await change.wait()
 
     async def _open_gate(self) -> None:
-        """Record when the server has caught up, and warn if its ACL settings are not in effect."""
+        """Record in the `AclGate` whether this server has caught up with the log.
+
+        Log a warning if the server has caught up, but the stored ACL settings are less strict than
+        the server's configuration.
+        """
         replica = self._node.replica_here
         assert replica is not None
         if not replica.gate.enabled:

@@ -122,8 +122,8 @@ class LocalState:
         persisted: The object that saves HTTP registrations to disk; None if nothing is saved.
         keeps_output: Whether the output of checks is stored; if false, the output is replaced by
             "".
-        changed: The keys of the services and checks that were changed or removed since `Sync` last
-            cleared this dictionary.
+        changed: A dictionary whose keys identify the services and checks that were changed or
+            removed since `Sync` last cleared the dictionary.
     """
 
     def __init__(self, node: str, on_change: Callable[[], None]) -> None:
@@ -217,7 +217,7 @@ class LocalState:
         self._register(LocalCheck(record, definition, token, is_from_file))
 
     def resume(self, check: LocalCheck) -> None:
-        """Add a saved check with its last result."""
+        """Register a check that was loaded from disk, keeping the result in the check's record."""
         self._add(check)
         self._on_change()
 
@@ -281,7 +281,7 @@ class LocalState:
         }
 
     def _register(self, check: LocalCheck) -> None:
-        """Save a check to disk unless a configuration file defines it, and then add the check."""
+        """Add a check, first saving it to disk unless a configuration file defines the check."""
         if self.persisted is not None and not check.is_from_file:
             self.persisted.save(None, [check])
         self._add(check)

@@ -87,7 +87,11 @@ def _summed_up(values: list[float]) -> dict[str, float]:
 
 
 def _times(agent: Agent) -> Observed:
-    """Return all distributions, after sampling the queue and follower metrics."""
+    """Return the observed values of all timing and sampled metrics, by metric name.
+
+    Each call first samples the Serf queue lengths and, on the leader, the time since the last
+    contact with each follower.
+    """
     telemetry, node = agent.telemetry, agent.node
     figures = node.machine.events.statistics()
     for queue in ("Event", "Intent", "Query"):
@@ -110,7 +114,10 @@ def _times(agent: Agent) -> Observed:
 
 
 def _has_argument(route: str) -> bool:
-    """Return whether a route takes an argument in its path; Consul's metric names show `_`."""
+    """Return whether a route takes an argument in its path.
+
+    Consul's metric names show such an argument as `_`.
+    """
     return route.endswith("/") or "*" in route
 
 
@@ -166,7 +173,7 @@ def _raft(agent: Agent) -> Iterator[Family]:
 
 
 def _state(agent: Agent) -> Iterator[Family]:
-    """Yield the record counts of the datacenter's state."""
+    """Yield gauges for the number of nodes, service instances and keys in the datacenter."""
     replica = agent.node.replica_here
     assert replica is not None
     store, here = replica.store, agent.settings.datacenter

@@ -73,7 +73,7 @@ class ConsulNode(KeyringMember, NodeCore):
         self.broken = asyncio.Event()
 
     def _make(self, bound: Address, now: float) -> NodeMachine:
-        """Create the state machine, with the store's port in its tags."""
+        """Create the node's state machine; a server adds its listening port to its gossip tags."""
         if self._listener is not None:
             self._tags["port"] = str(self._listener.getsockname()[1])
         machine = super()._make(bound, now)
@@ -126,7 +126,7 @@ class ConsulNode(KeyringMember, NodeCore):
     def lease_index(self) -> int | None:
         """Return the commit index if this server may serve a lease read, and None otherwise.
 
-        The server must be the leader, hold a valid lease, and have applied the commit index. A
+        The server must be the leader, hold a valid lease, and have applied all committed entries. A
         server that is alone in its cluster needs no lease.
         """
         try:

@@ -42,8 +42,8 @@ def with_port(address: str, port: int) -> str:
 def seed(address: str, host: str, port: int, default: int) -> str:
     """Return the address of an agent to join; the port defaults to this agent's gossip port.
 
-    An agent on the same host cannot listen on the same port, so the port then defaults to
-    `default`.
+    If `address` is on this agent's host, the port defaults to `default` instead, because two agents
+    on one host cannot listen on the same port.
 
     Args:
         address: The address of the agent to join, as configured.

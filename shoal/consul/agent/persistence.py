@@ -60,8 +60,8 @@ class PersistedState:
     def save_result(self, check: LocalCheck) -> None:
         """Save the result of a TTL check.
 
-        A disk error is only logged, and the result takes effect anyway. The older result on disk
-        then expires with its TTL.
+        A disk error is only logged, and the result takes effect anyway. The previously saved result
+        then stays on disk, and is valid only until its TTL expires.
         """
         try:
             _write({_file(self._checks, check.id): _content(check)})
@@ -96,7 +96,9 @@ class PersistedState:
         }
 
     def restore(self, local: LocalState, *, allow_scripts: bool) -> None:
-        """Register the saved services and checks; configuration files may then redefine them.
+        """Register the saved services and checks in `local`.
+
+        Definitions in configuration files may replace these registrations afterwards.
 
         A script check that was registered over HTTP is deleted if `allow_scripts` is false.
         """

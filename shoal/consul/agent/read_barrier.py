@@ -47,7 +47,10 @@ class SharedCall:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def join(self) -> asyncio.Future[None]:
-        """Return a future that completes with the next call, or raises the call's exception."""
+        """Return a future that completes when the next shared call returns.
+
+        If that call raises an exception, the future raises the same exception.
+        """
         loop = asyncio.get_running_loop()
         if not self._waiting:
             self._tasks.add(loop.create_task(self._run()))
@@ -126,7 +129,10 @@ class LeaseReads:
         return asyncio.get_running_loop().time() < self._declined_at + _BACKOFF
 
     def _payload(self, response: bytes) -> bytes | None:
-        """Return the result in a response; None if the server has no lease or runs version 0.2."""
+        """Return the encoded result in a server's response to a lease read.
+
+        Return None if the server holds no lease, or runs Shoal 0.2.
+        """
         if response.startswith(LEASED):
             return response[len(LEASED) :]
         self._declined_at = asyncio.get_running_loop().time()

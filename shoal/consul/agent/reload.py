@@ -63,8 +63,9 @@ def changed_tokens(
 ) -> dict[str, str]:
     """Return the agent's own tokens that changed in the configuration files, by name.
 
-    Unchanged tokens are omitted, because an HTTP request may have replaced them. A token that was
-    removed from the files is returned as "", unless an HTTP request has replaced the token.
+    A token that is unchanged in the files is omitted, so that a reload does not overwrite a secret
+    that was set over HTTP. A token that was removed from the files is returned as "", unless an
+    HTTP request has replaced the token.
     """
     known, read = before.acl_tokens, settings.acl_tokens
     changed = {name: token for name, token in read.items() if known.get(name) != token}

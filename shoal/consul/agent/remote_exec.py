@@ -92,7 +92,7 @@ class RemoteExec:
             LOGGER.warning("%s: ignored a malformed `exec` job", self._node)
 
     async def _write(self, place: str, session: str, name: str, value: bytes) -> None:
-        """Write a key that is deleted when the session ends."""
+        """Write this node's job key `name`, which is deleted when the job's session ends."""
         key = f"{place}{self._node}/{name}"
         done = await self._link.write(self._token(), keys.put, key, value, 0, None, session, None)
         if not done:

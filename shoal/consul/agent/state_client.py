@@ -150,7 +150,8 @@ class StateClient:
     ) -> Reply:
         """Run the read function `name` as `read` does, using a cached result if possible.
 
-        `lookup`, if given, returns the cached result for a version of the state, or None.
+        `lookup`, if given, takes a version of the state. It returns the result that is cached for
+        that version, or None on a cache miss.
         """
         until, before = inf, 0
         while True:
@@ -261,7 +262,8 @@ class StateClient:
 def _decode(answer: bytes, mode: str, lookup: Lookup | None) -> Reply:
     """Decode a server's response into a `Reply`.
 
-    If `lookup` is given, the bytes of the encoded result are used as the version for the cache.
+    If `lookup` is given, the encoded result itself serves as the cache version, so an identical
+    response is not decoded again.
 
     Raises:
         ConsulError: The response is a rejection.

@@ -54,7 +54,8 @@ class Sync:
         link: The client that reads and writes the replicated state.
         token: Returns the agent's own token.
         default: Returns the default token for requests, or "" if there is none.
-        patience: Seconds to defer a check's new output while its status is unchanged.
+        patience: The average delay in seconds before a check's new output is written to the
+            catalog, if the check's status is unchanged.
         rng: The source of the jitter that keeps agents from synchronising at the same time.
 
     Attributes:
@@ -131,7 +132,10 @@ class Sync:
         self._note()
 
     def try_again(self) -> None:
-        """Schedule a retry of the rejected writes; called after an agent token has changed."""
+        """Schedule a retry of the catalog writes that were rejected.
+
+        The agent calls this method after one of its own tokens has changed.
+        """
         self._compare_at = 0.0
         self._note()
 
@@ -174,7 +178,11 @@ class Sync:
     def _held(
         self, node: Definition, services: list[Definition], checks: list[Definition]
     ) -> Iterator[tuple[Key, Definition]]:
-        """Yield the catalog records that match the local records or do not exist locally."""
+        """Yield the key and record of each catalog entry that is up to date or obsolete.
+
+        An entry is up to date if it matches the local record, and obsolete if there is no local
+        record. Entries that differ from their local records are omitted.
+        """
         if all(node[field] == self._node[request] for field, request in _NODE_FIELDS):
             yield _NODE, self._node
         for theirs in services:
@@ -237,12 +245,15 @@ class Sync:
             self._tokens["Check", id_] = check.token
 
     def _knows(self, kind: str, id_: str, record: Definition) -> bool:
-        """Return whether the catalog has exactly this record."""
+        """Return whether `record` equals the last known catalog record of the given kind and ID."""
         known = self._registered.get((kind, id_))
         return known is record or known == record  # the cheaper comparison first
 
     def _may_wait(self, check: LocalCheck) -> bool:
-        """Return whether only a check's output changed and the write can still be deferred."""
+        """Return whether the write of a check to the catalog can still be deferred.
+
+        The write is deferred for a limited time, and only if the check's status is unchanged.
+        """
         known = self._registered.get(("Check", check.id))
         if known is None or known["Status"] != check.record["Status"] or not self._patience:
             return False
@@ -297,7 +308,10 @@ class Sync:
         del self._registered[kind, id_]
 
     async def _register_service(self, id_: str, service: LocalService) -> None:
-        """Register a service together with its new checks."""
+        """Register a service in the catalog, together with its new or changed checks.
+
+        Only checks that use the same token as the service are included.
+        """
         checks = {
             check.id: check.record
             for check in self.local.checks_of(id_)

@@ -120,7 +120,10 @@ class Telemetry(Recorder):
             gc.callbacks.remove(collecting)
 
     def called(self, call: str, began: float, *, reads: bool = False) -> None:
-        """Record a request to the state that began at the given `perf_counter` time."""
+        """Count a call of a state function, and record its duration if Consul has such a metric.
+
+        `began` is the `perf_counter` time at which the call started.
+        """
         self.count("consul.client.rpc")
         self.count("consul.rpc.query" if reads else "consul.rpc.request")
         name = _CALLS.get(call) or (None if reads else _CALLS.get(call.partition(".")[0]))
@@ -128,7 +131,7 @@ class Telemetry(Recorder):
             self.observe(name, since(began))
 
     def answered(self, method: str, route: str, began: float) -> None:
-        """Record the response to an HTTP request that began at the given `perf_counter` time."""
+        """Record the duration of an HTTP request; `began` is its `perf_counter` start time."""
         times = self.requests.get((method, route))
         if times is None:
             times = self.requests[method, route] = Distribution()

@@ -1,8 +1,8 @@
 """The Consul settings that this agent does not implement.
 
 These settings have no effect, and the agent logs the name of each one that is set. An unsupported
-security setting is rejected unless another setting provides the same protection. The rejection
-keeps operators from assuming a protection that is missing.
+security setting is rejected unless another setting provides the same protection. Otherwise,
+operators could believe that the protection is active.
 
 Source: Consul 1.10, website/content/docs/agent/options.mdx; `consul agent -help` of 1.7.3.
 """

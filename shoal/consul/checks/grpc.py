@@ -84,7 +84,7 @@ async def run(definition: dict[str, Any]) -> Result:
 
 
 async def _ask(definition: dict[str, Any], place: str, service: bytes) -> bytes:
-    """Return the server's response message."""
+    """Send a gRPC health request for `service`, and return the encoded response message."""
     host, _, port = place.rpartition(":")
     host, options = host.strip("[]"), dict[str, Any]()
     if definition.get("GRPCUseTLS"):

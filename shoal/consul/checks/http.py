@@ -97,7 +97,7 @@ def _public(headers: dict[str, list[str]]) -> dict[str, list[str]]:
 async def _ask(
     definition: dict[str, Any], method: str, url: str, body: bytes, tail: Tail
 ) -> _Answer:
-    """Send one request, and collect the response body in `tail` unless it is a redirect."""
+    """Send one HTTP request; unless the response is a redirect, collect its body in `tail`."""
     place = urlsplit(url)
     port = place.port or _PORTS.get(place.scheme, 0)
     if not port or not place.hostname:

@@ -229,7 +229,7 @@ class Checks:
         self._local.update_check(check_id, result.status, result.output)
 
     def _note(self, check_id: str, status: str) -> None:
-        """Record when a check became critical."""
+        """Record when a check became critical, or clear that time if `status` is not critical."""
         if status == CRITICAL:
             self._critical_since.setdefault(check_id, time.monotonic())
         else:

@@ -37,7 +37,7 @@ def tls(definition: dict[str, Any], host: str, protocols: Sequence[str] = ()) ->
 
 
 def why(error: Exception) -> str:
-    """Return the reason for a failed connection, in the Go wording that Consul operators know."""
+    """Return the reason for a failed connection, worded like the Go errors that Consul reports."""
     if isinstance(error, TimeoutError):
         return "i/o timeout"
     if isinstance(error, ConnectionRefusedError):

@@ -69,7 +69,9 @@ def debug(line: Line) -> int:
 
 
 def _checked(wanted: Sequence[str], duration: float, interval: float) -> list[str]:
-    """Validate the options, and return the capture targets under Shoal's names.
+    """Validate the options, and return the capture targets.
+
+    Target names of other Consul versions are translated, and targets that Shoal lacks are omitted.
 
     Raises:
         ValueError: A target is unknown, or the duration or interval is invalid.

@@ -46,12 +46,12 @@ class Command(NamedTuple):
     Attributes:
         run: Runs the command and returns the exit code.
         about: The description, in a sentence or two.
-        takes: The arguments after the options, for the usage.
+        takes: The positional arguments, as shown in the usage message.
         options: The options that are specific to this command.
         asks: Whether the command contacts an agent, and so has `HTTP_OPTIONS`.
         reads: Whether the command also has `READ_OPTIONS`.
-        stopped: The exit code when SIGINT or SIGTERM stops the command; None to install no signal
-            handlers.
+        stopped: The exit code when SIGINT or SIGTERM stops the command. If None, no signal handlers
+            are installed.
         failed: The prefix of the error message if the agent rejects the request.
     """
 

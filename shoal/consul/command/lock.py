@@ -81,7 +81,10 @@ class Lock:
             index = self._wait(index, min(left, _WAIT))
 
     def is_held(self, within: float = 0.0) -> bool:
-        """Return whether the slot is still held, waiting up to `within` seconds for a change."""
+        """Return whether this session still holds the lock or semaphore slot.
+
+        If the session holds it, first wait up to `within` seconds for the lock's key to change.
+        """
         entry, index = self._entry(0, 0, _PATIENCE)
         if within and self._holds(entry):
             entry, _ = self._entry(index, within, within + _PATIENCE)
@@ -256,7 +259,7 @@ def _start(line: Line, command: list[str]) -> subprocess.Popen[bytes]:
 
 
 def _guard(child: subprocess.Popen[bytes], held: Lock, retries: int) -> None:
-    """Terminate the command if the lock is lost or the agent is unavailable for too long."""
+    """Terminate `child` if the lock is lost, or if more than `retries` checks fail in a row."""
     failures = 0
     while child.poll() is None:
         try:

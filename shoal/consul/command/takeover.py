@@ -115,8 +115,9 @@ def _queries(client: Client, records: Sequence[Record]) -> int:
 def _nodes(client: Client, records: Sequence[Record]) -> int:
     """Register nodes and their services with the last known status; return the node count.
 
-    Node IDs are omitted, so that a migrated agent can later claim its node. A node whose agent has
-    already joined is left unchanged. HashiCorp Consul's servers are skipped.
+    Node IDs are omitted, so that the Shoal agent that later starts on each node can register under
+    the same name. A node whose agent has already joined is left unchanged. HashiCorp Consul's
+    servers are skipped.
     """
     here = {member["Name"] for member in client.get("/v1/agent/members")}
     gone = {part["Node"] for part in records if (part["Service"] or {}).get("ID") == "consul"}

@@ -68,7 +68,10 @@ def _options(line: Line, kind: str) -> dict[str, Any]:
 
 
 def _ask(line: Line, kind: str, path: str, index: int) -> tuple[Any, int]:
-    """Run a blocking query from `index`, and return the result and the result's index."""
+    """Wait for a result with an index above `index`, and return the result and its index.
+
+    If `index` is 0, return the current result immediately.
+    """
     options = _options(line, kind) | ({"index": str(index)} if index else {})
     answer = line.client.ask("GET", path, None, options, timeout=None, may_lack=True)
     found = answer.json

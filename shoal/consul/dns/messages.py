@@ -153,7 +153,7 @@ def _first(answer: Answer, count: int) -> Answer:
 
 
 def _options(question: Question, answer: Answer) -> bytes:
-    """Return the OPT record, or b"" if the question had none."""
+    """Return the response's EDNS OPT record, or b"" if the query has no OPT record."""
     asked = question.message
     if asked.edns < 0:
         return b""
@@ -178,7 +178,7 @@ class _Writer:
         self._places: dict[str, int] = {}
 
     def name(self, name: str, *, compress: bool = True) -> None:
-        """Write a name, and record the offsets of its labels for later pointers."""
+        """Write a name, and record its labels' offsets for later compression pointers."""
         out, places = self.out, self._places
         while name:
             key = name.lower()

@@ -23,7 +23,7 @@ async def nothing(agent: Agent, request: Request) -> Response:
 
 
 async def nothing_healthy(agent: Agent, request: Request) -> Response:
-    """Return an empty list with the catalog's response headers."""
+    """Return an empty list, with the index and consistency headers of a catalog read."""
     reply = await agent.read(request, catalog.nothing)
     return json_of([], headers=reply.all_headers)
 

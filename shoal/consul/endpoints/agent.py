@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
 
 async def need_agent(agent: Agent, request: Request, level: Level) -> None:
-    """Reject a request whose token lacks the access `level` on this agent's `agent` resource."""
+    """Reject a request whose token lacks the `agent` permission at `level` for this node."""
     access = await agent.access(request)
     if not access.allows("agent", agent.settings.node_name, level):
         raise denied()

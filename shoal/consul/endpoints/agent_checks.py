@@ -129,7 +129,7 @@ async def _report(agent: Agent, request: Request, status: str, output: str) -> R
 
 
 def cut_output(check: LocalCheck, output: str, most: int) -> str:
-    """Return `output`, truncated to the check's size limit, which `most` caps.
+    """Return `output`, truncated to the check's size limit or to `most` bytes if that is lower.
 
     A truncated output ends with a note that gives the original size.
     """
@@ -153,7 +153,10 @@ async def need_replaced(agent: Agent, request: Request, ids: Iterable[str]) -> N
 
 
 async def _need(agent: Agent, request: Request, service: str) -> None:
-    """Reject a token that may not write the checks of `service`, or of the node if it is ""."""
+    """Reject the request unless its token has write permission on `service`.
+
+    If `service` is "", the token needs write permission on this agent's node instead.
+    """
     access = await agent.access(request)
     if service:
         if not access.allows("service", service, WRITE):

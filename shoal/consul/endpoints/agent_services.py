@@ -48,7 +48,7 @@ async def register(agent: Agent, request: Request) -> Response:
 
 
 async def need_service(agent: Agent, request: Request, name: str) -> None:
-    """Reject a token that may not write a service."""
+    """Reject the request unless its token has write permission on the service `name`."""
     access = await agent.access(request)
     if not access.allows("service", name, WRITE):
         raise denied(f"Missing service:write on {name}")
@@ -156,7 +156,7 @@ def describe(agent: Agent, record: Definition) -> dict[str, Any]:
 
 @route("GET", "/v1/agent/health/service/id/")
 async def health_by_id(agent: Agent, request: Request) -> Response:
-    """Return the health of an instance, with a matching HTTP status code."""
+    """Return the health of a local service instance; the HTTP status code reflects the health."""
     access = await agent.access(request)
     if not request.rest:
         refuse(500, "Bad request: Missing serviceID")
@@ -173,7 +173,10 @@ async def health_by_id(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/agent/health/service/name/")
 async def health_by_name(agent: Agent, request: Request) -> Response:
-    """Return the health of a service's local instances; the worst sets the HTTP status code."""
+    """Return the health of a service's local instances.
+
+    The HTTP status code reflects the health of the least healthy instance.
+    """
     access = await agent.access(request)
     if not request.rest:
         refuse(500, "Bad request: Missing service Name")

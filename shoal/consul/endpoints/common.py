@@ -28,7 +28,9 @@ async def change(
     *args: P.args,
     **options: P.kwargs,
 ) -> T:
-    """Run an ACL write; retry in the primary datacenter if the local one is not authoritative.
+    """Run an ACL write, retrying it in the primary datacenter if it must be made there.
+
+    A request that names a datacenter is not retried.
 
     Raises:
         ConsulError: The function rejected the request.
@@ -42,7 +44,9 @@ async def change(
 
 
 async def access_there(agent: Agent, request: Request) -> Access:
-    """Return a request's permissions in its target datacenter, where policies may differ.
+    """Return the permissions of a request's token in the datacenter that the request is for.
+
+    A token's permissions can differ between datacenters.
 
     Raises:
         ConsulError: The token is unknown in that datacenter, or the datacenter is
@@ -65,8 +69,8 @@ async def check_rules(agent: Agent, request: Request, text: str, *, legacy: bool
     """Reject ACL rules that grant nothing, such as `agent = "read"` without a block.
 
     The state machine cannot do this check, because servers of older versions accept such rules, and
-    all servers must apply each log entry identically. The state machine detects all other errors in
-    rules.
+    all servers must apply each log entry identically. All other errors in the rules are detected
+    later, when the log entry is applied.
     """
     try:
         read_rules(text, legacy=legacy, is_new=True)

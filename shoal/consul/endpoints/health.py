@@ -85,7 +85,10 @@ def is_passing(instance: dict[str, Any]) -> bool:
 
 
 def _check_cache_control(request: Request) -> None:
-    """Reject a `cached` request whose `Cache-Control` header has an invalid age."""
+    """Reject a `?cached` request whose `max-age` or `stale-if-error` is not a whole number.
+
+    Both values are directives of the `Cache-Control` header.
+    """
     control = request.headers.get("cache-control", "")
     for part in control.split(",") if request.has("cached") else ():
         name, _, value = part.strip().partition("=")

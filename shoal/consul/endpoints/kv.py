@@ -80,7 +80,7 @@ async def delete(agent: Agent, request: Request) -> Response:
 
 
 def _check_conflict(request: Request, *options: str) -> None:
-    """Reject a request with more than one of several mutually exclusive options."""
+    """Reject a request that has more than one of the query parameters in `options`."""
     given = [name for name in sorted(options) if request.has(name)]
     if len(given) > 1:
         text = "&".join(f"{name}={request.get(name)}" for name in given)

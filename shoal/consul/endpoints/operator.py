@@ -244,7 +244,7 @@ async def _keyring(agent: Agent, request: Request, change: KeyChange | None) -> 
 
 
 def _complaints(pools: list[PoolAnswered]) -> list[str]:
-    """Return the errors of all pools."""
+    """Return the error messages of a keyring operation, from all gossip pools."""
     found = []
     for pool in pools:
         if error := pool.answered.error:

@@ -39,7 +39,10 @@ async def save(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/snapshot")
 async def restore(agent: Agent, request: Request) -> Response:
-    """Replace the whole state with a snapshot; `web.server` has checked the permission."""
+    """Replace the whole state with a snapshot.
+
+    `web.server` has already checked the request's permission before this handler runs.
+    """
     try:
         _, data = await asyncio.to_thread(unpack, request.body)
     except BadArchive as error:

@@ -122,7 +122,10 @@ def read_settings(config: dict[str, Any]) -> Settings:
 
 
 def _leeway(nanoseconds: int, default: float) -> float:
-    """Convert a leeway to seconds; as in Consul, 0 means `default` and a negative means 0."""
+    """Convert a leeway from nanoseconds to seconds.
+
+    As in Consul, 0 selects `default`, and a negative value means no leeway.
+    """
     return default if nanoseconds == 0 else max(0.0, nanoseconds / SECOND)
 
 
@@ -159,7 +162,12 @@ def verify(token: str, keys: Iterable[Any], settings: Settings) -> dict[str, Any
 
 
 def _check_times(claims: dict[str, Any], settings: Settings) -> None:
-    """Reject a token without time claims, and apply the leeway if only some claims are present."""
+    """Reject a token that has no time claims, or is outside its implied validity period.
+
+    A token without `exp` expires `expiration_leeway` seconds after its start time, which is the
+    later of `nbf` and `iat`. A token without a start time becomes valid `start_leeway` seconds
+    before `exp`. Both limits are extended by the allowed clock skew.
+    """
     begin = max(float(claims.get(name, 0)) for name in ("nbf", "iat"))
     end, now = float(claims.get("exp", 0)), time.time()
     if not begin and not end:

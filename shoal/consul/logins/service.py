@@ -79,7 +79,10 @@ class LoginService:
         return await self._link.write(secret, auth_methods.log_in, method, fields | links)
 
     def wrap_relay(self, others: Relay | None) -> Relay:
-        """Return a relay that handles forwarded logins, and passes other requests to `others`."""
+        """Return a handler for the requests that client agents forward to this server.
+
+        The handler executes logins, and passes all other requests to the handler `others`.
+        """
 
         async def answer(data: bytes) -> Answer:
             try:

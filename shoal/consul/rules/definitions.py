@@ -215,7 +215,11 @@ def check_meta(
 
 
 def _tagged_addresses(given: Definition | None, address: str, port: int) -> Definition | None:
-    """Return the tagged addresses, with LAN and WAN entries for the service's own address."""
+    """Return a service's tagged addresses.
+
+    If `address` is an IP address, it is the default for the LAN and WAN entries of its IP version,
+    such as `lan_ipv4` and `wan_ipv4`.
+    """
     addresses = {
         tag: {"Address": tagged.get("Address", ""), "Port": tagged.get("Port", 0)}
         for tag, tagged in (given or {}).items()
@@ -260,7 +264,7 @@ def validate_check(check: Definition) -> None:
 
 
 def kind_of(check: Definition) -> str:
-    """Return a check's type: the first type that matches its fields.
+    """Return a check's type; if the check has fields of several types, a fixed priority decides.
 
     >>> kind_of({"HTTP": "http://localhost/", "TCP": "localhost:80"}), kind_of({"TTL": 5})
     ('http', 'ttl')

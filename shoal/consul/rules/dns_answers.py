@@ -134,7 +134,10 @@ def is_healthy(instance: Mapping[str, Any], *, only_passing: bool) -> bool:
 
 
 def names_to_follow(kind: str, instances: Iterable[Mapping[str, Any]]) -> list[str]:
-    """Return the instances' addresses that are host names; only the first unless `kind` is SRV."""
+    """Return the host names among the instances' addresses, which the caller must resolve.
+
+    Unless `kind` is "SRV", return only the first host name.
+    """
     names = [place for place in map(address_of, instances) if not is_ip(place)]
     return names if kind == "SRV" else names[:1]
 
@@ -149,9 +152,9 @@ def service_answer(
 ) -> Answer:
     """Return the answer with the addresses of a service's instances.
 
-    The answer contains a CNAME only if no instance has an IP address of the requested type, and
-    then only for one instance. A name that has a CNAME must have no other records (RFC 1034,
-    3.6.2).
+    The answer contains a CNAME record only if no instance has an IP address of the requested type.
+    In that case, the answer covers only one instance. A name that has a CNAME must have no other
+    records (RFC 1034, 3.6.2).
     """
     if kind == "SRV":
         return _srv_answer(config, question, ttl, instances, known)

@@ -261,7 +261,7 @@ def _operators(kind: Fields) -> tuple[str, ...]:
 
 
 def _comparison(operator: str, kind: Fields, value: str, name: str) -> Test:
-    """Return a predicate that tests one value."""
+    """Return a predicate that applies `operator` to a field's value and the literal `value`."""
     if operator.endswith("empty"):
         wants_empty = operator == "is empty"
         return lambda found: (not found) == wants_empty

@@ -1,4 +1,4 @@
-"""The shapes of the records that clients send to the catalog, and the fields for filters."""
+"""The `Shape` of each record that clients send to the catalog, and the fields for `?filter=`."""
 
 from __future__ import annotations
 

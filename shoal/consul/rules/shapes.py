@@ -1,4 +1,7 @@
-"""Decodes JSON into records as Go does: case-insensitive names, no unknown fields, strict types.
+"""Decodes JSON into records as Go does.
+
+Field names are case-insensitive. Values of the wrong type are rejected, and so are unknown fields
+unless the shape sets `is_open`.
 
 A `Shape` lists the fields that a record may have, each with the function (`Kind`) that reads the
 field. The decoded record has its fields in the order of the shape, so that equal records have equal
@@ -216,7 +219,7 @@ class Shape:
     """The fields of a record.
 
     Args:
-        name: The type's name in Consul's source, for errors.
+        name: The name of the record's type in Consul's source code, used in error messages.
         fields: Maps each field's name to the function that reads the field.
         aliases: Maps alternative field names, in lower case, to the canonical names.
         is_open: Whether unknown fields are ignored instead of rejected.

@@ -22,8 +22,8 @@ from shoal.consul.state.replica import ConsulReplica
 def is_needed(replica: ConsulReplica, token: str) -> bool:
     """Return whether a write with the secret `token` needs the pre-check.
 
-    The pre-check is needed while applied entries are not checked per record, except for writes with
-    the servers' internal token.
+    The pre-check is needed until the servers check per-record permissions when they apply log
+    entries. A write with the servers' internal token never needs the pre-check.
     """
     return not replica.covers_records and replica.secret not in {"", token}
 

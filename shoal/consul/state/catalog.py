@@ -118,7 +118,7 @@ def _prepared(service: Record) -> Record:
 
 
 def _differs(known: Record | None, described: Record) -> bool:
-    """Return whether a request would change a node."""
+    """Return whether the node `described` is new, or differs from the stored node `known`."""
     return known is None or any(known[name] != described[name] for name in _NODE_FIELDS)
 
 
@@ -148,7 +148,10 @@ def _check_rights(
 def _check_right_to_check(
     state: Draft, node: str, service: Record | None, check: Record, *, may_node: bool
 ) -> None:
-    """Reject a check unless the request may register it and replace any check with its ID."""
+    """Reject the request unless its token may register `check`.
+
+    If a check with the same ID exists, the token must also be allowed to replace that check.
+    """
     if check["Node"] != node:
         reason = f"Node '{check['Node']}' for check '{check['CheckID']}'"
         raise ConsulError(500, f"{reason} doesn't match register request node '{node}'")

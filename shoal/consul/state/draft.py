@@ -57,7 +57,7 @@ class Draft(Reader):
 
     @property
     def index(self) -> int:
-        """The index that this change will have."""
+        """The index that the pending changes will have when they are committed."""
         return self._next_index()
 
     # --- writing
@@ -95,19 +95,19 @@ class Draft(Reader):
         return was_there
 
     def touch(self, *names: str) -> None:
-        """Set the index of a table or a service to the index of this change."""
+        """Set the last-change index of the table or service `names` to this write's index."""
         key = path("changed", *names)
         self._touched[key] = None
         self._written.pop(key, None)
 
     def forget(self, *names: str) -> None:
-        """Delete the index of a service that has no instances left."""
+        """Delete the last-change index of a service that has no instances left."""
         key = path("changed", *names)
         self._touched.pop(key, None)
         self._write_row(key, None)
 
     def begins(self, *names: str) -> bool:
-        """Return whether `begins` is called with `names` for the first time since the last commit.
+        """Return True for the first call with these `names` since the last commit, else False.
 
         Use this method to avoid repeating work that a write needs only once, however many records
         change.
@@ -175,7 +175,7 @@ class Draft(Reader):
     # --- reading with the changes
 
     def has_any(self, table: str, *names: str) -> bool:
-        """Return whether a table, or a part of it, has any records."""
+        """Return whether `table` has any record whose name begins with the components `names`."""
         prefix = path(table, *names, "")
         written = self._written_below(prefix)
         if any(data is not None for data in written.values()):
@@ -194,7 +194,10 @@ class Draft(Reader):
         return None if data is None else self._stamped(key, data)
 
     def _rows(self, prefix: str) -> Iterator[Row]:
-        """Yield the current rows with a prefix; later writes do not affect the result."""
+        """Return the rows whose keys begin with `prefix`, including the pending changes.
+
+        Later writes do not affect the returned iterator.
+        """
         written = self._written_below(prefix)
         if not written:
             return iter([*super()._rows(prefix)])

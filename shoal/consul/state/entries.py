@@ -116,7 +116,7 @@ _IDS: Final = {"Service": ("ID", "Service"), "Check": ("CheckID", "Name")}
 
 
 def _identified(kind: str, what: Record) -> Record:
-    """Return the operation `what` with an empty service or check ID replaced by the name."""
+    """Return the operation `what`, with a missing service or check ID set to the record's name."""
     if kind not in _IDS:
         return what
     (id_, name), record = _IDS[kind], what[kind]
@@ -186,7 +186,11 @@ def _may_read(state: Reader, kind: str, found: Record) -> bool:
 
 
 def _may_write(state: Reader, kind: str, what: Record) -> bool:
-    """Return whether the request may write a record and replace the existing one."""
+    """Return whether the request may write the record in the operation `what`.
+
+    If that record replaces an existing service or check, the request also needs write permission on
+    the existing record.
+    """
     record, access = what[kind], state.access
     if kind == "Service":
         known = _find_service(state, what)

@@ -12,12 +12,15 @@ from shoal.consul.state.tree import SERVICE, VANISHED, Record, escape, path
 
 
 def node_binding(node: str) -> str:
-    """Return the name under which sessions are bound to a node."""
+    """Return the string that identifies `node` in the bindings of sessions.
+
+    A session that is bound to a node is invalidated when the node is removed.
+    """
     return f"node:{node.lower()}"
 
 
 def check_binding(node: str, check_id: str) -> str:
-    """Return the name under which sessions are bound to a check."""
+    """Return the string that identifies a node's check in the bindings of sessions."""
     return f"check:{escape(node.lower())}/{check_id}"
 
 
@@ -70,7 +73,7 @@ def instances_of(state: Reader, name: str) -> Iterator[tuple[Record, Record]]:
 
 
 def checks_named(state: Reader, name: str) -> Iterator[Record]:
-    """Yield the checks that name a service but have no service ID."""
+    """Yield the checks that have the service name `name` but no service ID."""
     for node_name, check_id in state.names("named", name.lower()):
         check = state.record("checks", node_name, check_id)
         if check is not None:
@@ -95,8 +98,8 @@ def service_index(state: Reader, name: str, *tables: str) -> tuple[int, Watch]:
     Args:
         state: The state.
         name: The name of the service.
-        tables: The tables whose index is returned if the service has no instances and no service
-            has ever been removed.
+        tables: The fallback tables. If the service has no instances and no service has ever been
+            removed, the index of the last change to these tables is returned.
     """
     name = name.lower()
     watch = (KEY_WATCH, path("changed", SERVICE, name))

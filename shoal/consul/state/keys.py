@@ -69,7 +69,10 @@ def names(state: Reader, prefix: str, separator: str) -> Found:
 
 
 def _need_list(state: Reader, prefix: str) -> None:
-    """Reject a listing of hidden keys, or a listing that lacks a required `list` permission."""
+    """Reject a request to list the keys under `prefix` if the prefix is hidden.
+
+    If `acl.enable_key_list_policy` is set, also require the `list` permission on the prefix.
+    """
     if not state.access.may_name(prefix):
         raise denied()
     if state.access.lists_need_right:

@@ -34,7 +34,7 @@ _TEXTS: Final[Mapping[str, Callable[[Record], Any]]] = {
 
 
 def text_of(table: str, record: Record) -> str:
-    """Return a record's index key, in lower case.
+    """Return the value under which a record is indexed, in lower case.
 
     >>> text_of("policies", {"Name": "Team-A"})
     'team-a'
@@ -54,7 +54,10 @@ class Lookups:
         self._indexes: dict[str, _Index] = {}
 
     def keys(self, text: str, table: str, *names: str) -> Iterable[str]:
-        """Return the store keys of the records in a directory whose index key is `text`."""
+        """Return the store keys of the records whose lookup value (see `text_of`) is `text`.
+
+        Only the directory that `table` and `names` identify is searched. Case is ignored.
+        """
         directory = path(table, *names, "")
         index = self._indexes.get(directory)
         if index is None:

@@ -82,7 +82,7 @@ def _put(state: Draft, query: Record) -> None:
 
 
 def _rivals(state: Draft, query: Record) -> list[Record]:
-    """Return the queries whose name or ID equals the given query's name, sorted by ID."""
+    """Return the stored queries whose name or ID equals the name of `query`, sorted by ID."""
     name = query["Name"].lower()
     found = [other for other in _templates(state) if other["Name"].lower() == name]
     found += _plain(state, name)
@@ -183,7 +183,7 @@ def execute(state: Reader, name: str, here: str, near: str, seed: int) -> Found:
 
 
 def found_by(state: Reader, record: Record) -> Found:
-    """Return the local instances that match a query from another datacenter."""
+    """Return the local instances that match a prepared query sent by another datacenter."""
     found = run(state, record, "", "", 0)
     shown = [instance | {"Checks": instance["Checks"] or None} for instance in found]
     return Found(shown, 0)
@@ -259,7 +259,7 @@ def _may(access: Access, record: Record, level: int) -> bool:
 def _has_name(record: Record) -> bool:
     """Return whether a query has a name or is a template, so that ACL rules apply to it.
 
-    The ID of any other query acts as a secret.
+    A query that is neither named nor a template is protected only by keeping its ID secret.
     """
     return bool(record["Name"] or record["Template"]["Type"])
 

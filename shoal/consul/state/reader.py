@@ -50,8 +50,8 @@ class Found:
 class Shown:
     """A list of rows that are converted to the response format lazily, during iteration.
 
-    Lazy conversion reduces the time for which a long list blocks the event loop to about a tenth.
-    Rows are immutable, so the list reflects the state at the time the list was created.
+    With lazy conversion, a long list blocks the event loop for only about a tenth as long. Rows are
+    immutable, so the list reflects the state at the time the list was created.
 
     Args:
         rows: The rows.
@@ -112,7 +112,10 @@ class Reader:
         return map(_record, self._rows(path(table, *names, "")))
 
     def matching(self, text: str, table: str, *names: str) -> Iterator[Record]:
-        """Yield the records whose `lookups` index key is `text`, ignoring case, sorted by name."""
+        """Yield the records whose lookup value is `text`, ignoring case, sorted by name.
+
+        `lookups.text_of` defines a record's lookup value.
+        """
         wanted = text.lower()
         for key in sorted(self._keys_matching(wanted, table, *names)):
             row = self._row(key)
@@ -120,7 +123,10 @@ class Reader:
                 yield record
 
     def items(self, table: str, *names: str) -> Iterator[tuple[tuple[str, ...], Record]]:
-        """Yield each record with the remainder of its name after the prefix `names`."""
+        """Yield a pair for each record of `table` whose name begins with the components `names`.
+
+        Each pair contains the remaining components of the name, and the record.
+        """
         prefix = path(table, *names, "")
         for row in self._rows(prefix):
             yield tuple(map(unescape, row[0][len(prefix) :].split("/"))), _record(row)
@@ -132,7 +138,7 @@ class Reader:
             yield tuple(map(unescape, row[0][len(prefix) :].split("/")))
 
     def has_any(self, table: str, *names: str) -> bool:
-        """Return whether a table, or a part of it, has any records."""
+        """Return whether `table` has any record whose name begins with the components `names`."""
         return self.store.count(path(table, *names, "")) > 0
 
     def changed(self, *tables: str) -> int:

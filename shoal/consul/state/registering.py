@@ -254,7 +254,10 @@ def _check_name(state: Draft, node: Record, whose: str, *, may_adopt: bool) -> N
 
 
 def _by_name(check: Record) -> tuple[str, ...]:
-    """Return the path in the index `named` for a check with a service name but no service ID."""
+    """Return the path of a check's entry in the secondary index `named`.
+
+    That index lists the checks that have a service name but no service ID.
+    """
     return "named", check["ServiceName"].lower(), check["Node"].lower(), check["CheckID"]
 
 
@@ -270,7 +273,7 @@ def _index_by_name(state: Draft, check: Record) -> None:
 
 
 def _touch_services(state: Draft, node: str) -> None:
-    """Update the index of each service of a node, at most once per commit.
+    """Update the last-change index of each service of a node, at most once per commit.
 
     A service that is written later in the same commit updates its own index.
     """
@@ -280,7 +283,7 @@ def _touch_services(state: Draft, node: str) -> None:
 
 
 def _touch_checked(state: Draft, check: Record) -> None:
-    """Update the index of each service whose health a check affects."""
+    """Update the last-change index of each service whose health depends on `check`."""
     if check["ServiceID"]:
         state.touch(SERVICE, check["ServiceName"].lower())
     else:

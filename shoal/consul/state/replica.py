@@ -132,7 +132,8 @@ class ConsulReplica(Replica):
     def skip_to(self, index: int) -> None:
         """Advance the replica to `index`.
 
-        No later read reports a lower index, so all blocking queries return.
+        Every later read reports an index of at least `index`, so all waiting blocking queries
+        return.
         """
         super().skip_to(index - 1)
         self.store.apply(Put(_RECOVERED, b"\x80"), index=index)  # an empty record
@@ -180,9 +181,10 @@ class ConsulReplica(Replica):
     # --- requests of other agents
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:
-        """Reject watches, and reads and writes that are not calls, because they carry no token.
+        """Reject watches and plain `kvstore` reads and writes, because they carry no ACL token.
 
-        Return `Retry` for a call that must wait for the ACL settings, and None to accept a request.
+        Return `Retry` if a `Call` must wait until the ACL settings are in effect. Return None if
+        the request is accepted.
         """
         if kind in _CALLED:
             is_call = not data or data.startswith(CALL)
@@ -265,7 +267,10 @@ class ConsulReplica(Replica):
         return answered(lambda: self._told(call))
 
     def _cached(self, call: Call) -> bytes:
-        """Return the encoded result of a read, without its last element, `Found.seen`."""
+        """Return the encoded result of a read, from the cache if possible.
+
+        The encoding omits the last field, `Found.seen`, which the caller must append.
+        """
         key, version = msgpack.packb((call.name, call.arguments, call.token)), self.version(call)
         data = self._responses.get(key, version)
         if data is None:
@@ -277,7 +282,7 @@ class ConsulReplica(Replica):
         return data
 
     def _told(self, call: Call) -> tuple[Any, ...]:
-        """Return the part of a read's result that may be sent to another agent."""
+        """Execute a read for another agent; remove the token from an executed prepared query."""
         found = self.read(call)
         if call.name == name_of(queries.execute) and found.value:
             # The agent may execute the query with the query's token, but must not receive
@@ -336,10 +341,10 @@ class ConsulReplica(Replica):
         return value
 
     def _next(self, index: int) -> int:
-        """Return the next change's index: `index`, or higher if the store has reached `index`.
+        """Return the next change's index: the higher of `index` and the store's next index.
 
-        One entry may change the tree in several steps, and a snapshot restored from another cluster
-        may contain higher indexes.
+        The store's index can be ahead of the log index for two reasons. One log entry may change
+        the store in several steps, and a snapshot from another cluster may contain higher indexes.
         """
         return max(index, self.store.applied_index + 1)
 
@@ -381,7 +386,7 @@ class _TooLargeYet(TooLarge):
 
 
 def _refusal(command: Command) -> TxnFailed | None:
-    """Return the failure for a command with a value too large for older servers, or None."""
+    """Return a `TxnFailed` if `command` has a value too large for older servers; otherwise None."""
     for number, operation in enumerate(command.then if isinstance(command, Txn) else (command,)):
         size = len(getattr(operation, "value", None) or b"")
         if size > VALUE_SIZE_MAX:

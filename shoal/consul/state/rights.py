@@ -86,7 +86,7 @@ class Rights:
         return bool(self.settings(store).get("CoverRecords"))
 
     def _refresh(self, store: Store) -> None:
-        """Clear the cache and reread the settings after an ACL change or if the cache is full."""
+        """Clear the cache and reread the ACL settings, if ACL data changed or the cache is full."""
         changed = store.state.tree.records.get(_CHANGED)  # each change creates a new row
         is_same = store is self._store and changed is self._changed
         if not is_same or len(self._known) >= _CACHE_MAX:
@@ -183,7 +183,10 @@ def policies_of(state: Reader, token: Record) -> Iterator[str]:
 
 
 def _identities(state: Reader, token: Record, here: str) -> Iterator[tuple[Rule, ...]]:
-    """Yield the rules of a token's identities."""
+    """Yield the rules of the service and node identities of a token and of its roles.
+
+    Identities that are not valid in the datacenter `here` are skipped.
+    """
     for owner in (token, *roles_of(state, token)):
         for identity in owner["ServiceIdentities"]:
             if _holds_here(identity.get("Datacenters"), here):

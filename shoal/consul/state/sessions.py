@@ -136,7 +136,7 @@ def _check_ttl(text: str, least: int) -> int:
 
 
 def _allow(state: Draft, ttl: int) -> None:
-    """Lower the store's minimum TTL if a session needs a shorter TTL."""
+    """Lower the store's minimum session TTL to `ttl`, if `ttl` is positive and below it."""
     config = state.store.config
     if 0 < ttl < config.session_ttl_min:
         state.apply(Configure(evolve(config, session_ttl_min=ttl)))

@@ -282,7 +282,10 @@ def tokens(state: Reader, policy: str, role: str) -> Found:
 
 
 def expired(state: Reader) -> Found:
-    """Return the accessor IDs of expired tokens, except those copied from the primary."""
+    """Return the accessor IDs of expired tokens.
+
+    Tokens that were replicated from the primary datacenter are omitted.
+    """
     need(state.access, "acl", "", READ)
     shown = [
         record["AccessorID"]
@@ -295,7 +298,10 @@ def expired(state: Reader) -> Found:
 
 
 def _rules(record: Record | None) -> Record:
-    """Return the `Rules` field of a legacy token, which is shown only when one token is read."""
+    """Return a dictionary with a legacy token's `Rules` field, or {} if there are no rules.
+
+    Responses for a single token include this field, but token lists do not.
+    """
     return {"Rules": record["Rules"]} if record and record["Rules"] else {}
 
 

@@ -47,7 +47,7 @@ _NEVER: Final = Check("\0never")
 
 
 def changes_something(step: Step) -> bool:
-    """Return whether an operation must go through the log.
+    """Return whether a transaction operation is a write, which must go through the Raft log.
 
     >>> changes_something(["KV", {"Verb": "check-index"}]), changes_something(["Node", {}])
     (False, True)
@@ -172,7 +172,10 @@ def _describe(pair: KVPair) -> Record:
 
 
 def _refused_before(state: Reader, steps: list[Step]) -> dict[int, str]:
-    """Return the errors found before execution: missing names or permissions, and lock delays."""
+    """Return the errors that are detected before a transaction runs, by operation number.
+
+    An operation fails at this stage if it lacks a name or a permission, or if a lock delay applies.
+    """
     errors = {}
     for place, (kind, what) in enumerate(steps):
         is_key = kind == "KV"

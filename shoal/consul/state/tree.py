@@ -28,7 +28,9 @@ VANISHED: Final = "vanished"
 
 
 def path(table: str, *names: str) -> str:
-    r"""Return the key of a record, or of its directory if the last name is empty.
+    r"""Return the store key of the record that `table` and `names` identify.
+
+    If the last of `names` is "", the result is the key prefix of a directory of records.
 
     >>> path("services", "n/1", "web")
     '\x00consul/services/n%2F1/web'

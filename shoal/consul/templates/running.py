@@ -138,7 +138,7 @@ class Runner:
             return self._version, dict(self._known)
 
     def _wait(self, version: int) -> None:
-        """Wait for a change, and then for a short period without further changes."""
+        """Wait until the data changes, and then until no change occurs for `_QUIET` seconds."""
         with self._news:
             while self._version == version:
                 self._news.wait()

@@ -1,8 +1,8 @@
 """A client agent's access to other datacenters, relayed by the servers of the local datacenter.
 
-The client agent holds its Raft client session with the remote datacenter, not with the relay. A
-write is therefore executed at most once, even if the agent retries after a lost message. Servers
-discover each other through the WAN pool; see `pool`.
+The client agent opens its Raft client session in the remote datacenter, and the relay only forwards
+messages. A write is therefore executed at most once, even if the agent retries after a lost
+message. Servers discover each other through the WAN pool; see `pool`.
 """
 
 from __future__ import annotations
@@ -97,7 +97,10 @@ class WanClient:
 
 
 class _DistantRequests(StoreClient):
-    """Sends requests to another datacenter; a local server relays them and picks the target."""
+    """Sends requests to another datacenter through a server of the local datacenter.
+
+    The local server chooses the remote server that receives each request.
+    """
 
     def __init__(self, pool: WanClient, datacenter: str, name: str, patience: float) -> None:
         rng = Random(SystemRandom().getrandbits(64))

@@ -36,7 +36,10 @@ class Elsewhere:
         self.requests = requests
 
     def contact(self) -> tuple[int, bool]:
-        """Return `(0, True)`: assume that a leader is known, because the remote servers check."""
+        """Return `(0, True)`, which means "no delay since leader contact, and a leader is known".
+
+        The servers of the remote datacenter check for a leader themselves.
+        """
         return 0, True
 
 

@@ -95,7 +95,7 @@ class Relay:
         return bytes(msgpack.packb((self.pool.datacenters, peers)))
 
     async def _ask(self, datacenter: str, kind: RequestKind, question: bytes) -> Answer:
-        """Forward a request to another datacenter once; the client retries if necessary."""
+        """Forward a request to another datacenter without retrying; the client agent retries."""
         try:
             return await self.pool.requests(datacenter).send_once(kind, question)
         except ConnectionError as error:

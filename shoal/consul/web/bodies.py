@@ -1,8 +1,9 @@
-"""Limits on incoming request bodies: a timeout for each, and a total size for all.
+"""Limits on request bodies: a timeout per body, and a maximum total size of incomplete bodies.
 
 A body's timeout is `TIME` seconds, plus one second for each `RATE` bytes received. If the
 incomplete bodies together exceed `SIZE_MAX` bytes, the oldest body is aborted. A body that is sent
-without pauses is normally complete before it becomes the oldest.
+without pauses is rarely aborted, because such a body is normally complete before it becomes the
+oldest.
 """
 
 from __future__ import annotations
@@ -31,7 +32,10 @@ class Bodies:
         self._size = 0
 
     async def read(self, content: StreamReader, limit: int) -> tuple[bytes, int]:
-        """Return a body and its size; beyond `limit` bytes, return `b""` and the size so far.
+        """Read a request body, and return the body and its size in bytes.
+
+        If the body exceeds `limit` bytes, stop reading, and return `b""` and the number of bytes
+        received so far.
 
         Raises:
             ConsulError: Reading the body timed out.
@@ -62,7 +66,7 @@ class Bodies:
             self._size += size
 
     def _make_room(self, limit: int) -> None:
-        """Abort the oldest bodies until the total size is within the limit."""
+        """Abort the oldest incomplete bodies until the rest total at most `limit` bytes."""
         while self._size > limit:
             oldest = next(iter(self._sizes))
             self._size -= self._sizes.pop(oldest)

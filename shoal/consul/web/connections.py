@@ -109,7 +109,7 @@ class ConnectionLimiter:
         self._evictor.check()
 
     def asked(self, connection: _Connection) -> None:
-        """Record that a request has arrived, or that the connection has closed."""
+        """Stop tracking a connection, because its request has arrived or the connection closed."""
         self.silent.pop(connection, None)
         self.idle.pop(connection, None)
 

@@ -28,7 +28,7 @@ _SILENT: Final = (
 
 
 def refused(error: ConsulError, route: str) -> ConsulError:
-    """Return the error for a rejected read, with the headers that Consul sends on that path."""
+    """Return `error` with the headers that Consul adds to a rejected read on `route`."""
     if route.startswith(_SILENT):
         return error
     return ConsulError(error.status, error.text, REFUSED)

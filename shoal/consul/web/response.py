@@ -77,7 +77,10 @@ def write_json(value: Any, *, pretty: bool = False) -> bytes:
 
 
 def is_long(value: Any) -> bool:
-    """Return whether a value has more than `LONG` items, or is an object with such a member."""
+    """Return whether a list or object has more than `LONG` items.
+
+    An object also counts as long if any of its values is long.
+    """
     if isinstance(value, dict | list | Shown) and len(value) > LONG:
         return True
     return isinstance(value, dict) and any(map(is_long, value.values()))
@@ -105,7 +108,10 @@ def json_pieces(value: Any, *, pretty: bool = False) -> Iterator[bytes]:
 
 
 def _members(value: dict[str, Any], *, pretty: bool) -> Iterator[bytes]:
-    """Yield an object with few members in pieces, splitting each long member separately."""
+    """Yield the JSON encoding of an object in pieces, one member at a time.
+
+    A member whose value is long (see `is_long`) is split into further pieces.
+    """
     before = b"{"
     for name, member in value.items():
         yield before + (b"\n    " if pretty else b"") + write_json(name) + b": "[: 1 + pretty]

@@ -60,7 +60,7 @@ class JsonBody:
             self.data = write_json(value, pretty=pretty)
 
     def __bool__(self) -> bool:
-        """Return the truth value of the encoded value: False for None or an empty list."""
+        """Return the truth value of the value before encoding, such as False for None or []."""
         return self._is_true
 
     async def encode(self) -> None:
@@ -110,7 +110,8 @@ class ResponseCache:
         Args:
             request: The request.
             token: The secret of the request's token.
-            read: Runs the read, using the cached result if the lookup finds one.
+            read: The function that runs the read. Its argument is a function that returns the
+                cached result for a version of the state, or None.
             render: Converts the result of the read to the value of the response.
         """
         key = [request.path, token]

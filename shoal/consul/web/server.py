@@ -348,7 +348,9 @@ async def _stream(
 
 
 def _invite(incoming: web.BaseRequest) -> None:
-    """Send `100 Continue` if the client expects it; curl otherwise waits for a second.
+    """Send `100 Continue` if the client expects that response.
+
+    Without the response, curl waits for one second before it sends the body.
 
     Raises:
         ConsulError: The `Expect` header has another value.

@@ -39,7 +39,10 @@ _CONFIG: Final = {
 
 
 def _given(line: Line, options: dict[str, str]) -> Record:
-    """Return the fields whose options are on the command line; `options` maps field to option."""
+    """Return the record fields that are set on the command line, with their values.
+
+    `options` maps each field name to the name of the field's command-line option.
+    """
     return {field: line.get(name) for field, name in options.items() if name in line.values}
 
 

@@ -73,7 +73,10 @@ def links_of(line: Line) -> Record:
 
 
 def merged(known: list[Record] | None, new: list[Record]) -> list[Record]:
-    """Append `new` to the links or identities in `known`, replacing those with equal ID or name."""
+    """Return the links or identities in `known`, followed by those in `new`.
+
+    An item of `known` is omitted if an item of `new` has the same ID or name.
+    """
 
     def is_new(link: Record) -> bool:
         return any(name in each and each[name] == link.get(name) for each in new for name in _KEYS)
@@ -119,7 +122,10 @@ _NEEDED: Final = {
 
 
 def id_of(line: Line, kind: str) -> str:
-    """Return the id of the record that the options name; an auth method's ID is its name."""
+    """Return the ID of the ACL record that the command-line options select.
+
+    The ID of an auth method is its name.
+    """
     option, what = _NEEDED.get(kind, ("id", f"either the -id or -name of the {kind}"))
     if line.get(option):
         return line.get(option) if option == "name" else whole_id(line, kind, line.get(option))

@@ -133,7 +133,10 @@ def describe_rule(rule: Record) -> str:
 
 
 def listed(describe: Describe) -> Describe:
-    """Wrap `describe` to format a list item: the first field's value, then the rest indented."""
+    """Wrap `describe` so that it formats a record as a list item.
+
+    The first field's value becomes the heading, and the other fields are indented below it.
+    """
 
     def indent(record: Record) -> str:
         first, *rest = describe(record).split("\n")
