@@ -245,7 +245,7 @@ def with_flags(text: str) -> str:
 
 
 def state_of(node: Node, expect: int) -> str:
-    """Return the line from `status`, or a line that reports a wait for free disk space.
+    """Return the server's status line, or "waiting for free disk space" if the disk is full.
 
     Raises:
         NotRunning: The server has stopped permanently.

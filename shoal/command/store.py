@@ -48,7 +48,10 @@ def main(arguments: Sequence[str], program: str) -> int:
 
 
 def _data_directory(argument: str) -> Path:
-    """Return the directory that contains `store`: `argument`, or ZooKeeper's `argument/shoal`."""
+    """Return the directory that contains the server's `store` subdirectory.
+
+    The result is `argument` itself, or `argument/shoal` for a server of `shoal zookeeper`.
+    """
     directory = Path(argument)
     is_zookeeper = not (directory / "store").exists() and (directory / "shoal/store").exists()
     return directory / "shoal" if is_zookeeper else directory

@@ -74,7 +74,11 @@ class AliasImporter:
         """Let Python create an empty module."""
 
     def exec_module(self, module: ModuleType) -> None:
-        """Replace the empty module with the current module, or fill it with the current names."""
+        """Make the old module name provide the code that has moved.
+
+        If the module was renamed, the renamed module replaces `module` in `sys.modules`. If the
+        module was split, the public names of its successors are copied into `module`.
+        """
         target = MODULES.get(module.__name__, ())
         if isinstance(target, str):
             sys.modules[module.__name__] = import_module(target)

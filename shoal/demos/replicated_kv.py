@@ -198,7 +198,10 @@ class Load:
 
 
 async def demonstrate(directory: Path, seed: int, script: str) -> int:
-    """Run the demonstration, with `script serve` as each server; return the exit code."""
+    """Run the demonstration, and return the exit code.
+
+    Each server is a child process that runs `script` with the argument `serve`.
+    """
     began = time.monotonic()
 
     def say(text: str) -> None:

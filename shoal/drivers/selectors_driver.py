@@ -219,13 +219,19 @@ class Driver(Generic[_M]):
             self._update(stream)
 
     def _finish(self, number: int) -> None:
-        """Close after flushing; drop a connection that is not open yet."""
+        """Close the stream `number` once its unsent data is written, or after `LINGER` seconds.
+
+        A connection that is not established yet is dropped.
+        """
         if (stream := self._streams.get(number)) is not None and stream.deadline is None:
             stream.deadline = time.monotonic() + LINGER
             self._update(stream)
 
     def _update(self, stream: Stream) -> None:
-        """Close or half-close a stream once it is flushed, and register for its next event."""
+        """Perform a stream's pending close or half-close if all of its data has been sent.
+
+        If the stream is still open, update the events for which the selector waits.
+        """
         if stream.number not in self._streams:
             return
         if stream.deadline is not None and not stream.unsent:

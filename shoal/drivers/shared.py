@@ -107,7 +107,7 @@ def find_own(host: str, port: int) -> tuple[socket.AddressFamily, tuple[Any, ...
 
 
 def seen_from(bound: Address, to: Address) -> Address:
-    """Return a destination in the form that a UDP socket bound to a given address accepts.
+    """Convert the destination `to` to the form that a UDP socket bound to `bound` accepts.
 
     An IPv6 socket that listens on all addresses needs IPv4 addresses in IPv4-mapped form.
 

@@ -1,4 +1,6 @@
-"""Runs a state machine on one thread (the owner), which socket threads feed through a queue.
+"""Runs a state machine on one thread, the owner thread.
+
+Other threads read the sockets, and pass the input to the owner thread through a queue.
 
 No lock is needed, because only the owner thread uses the state machine. The queue (the inbox) is
 bounded, so the reader threads stop reading when the owner thread cannot keep up.
@@ -50,7 +52,7 @@ class Stream:
             self.unsent.put(None)
 
     def write_all(self, connection: socket.socket) -> None:
-        """Send queued data until `finish` is called. Data whose sending fails is dropped."""
+        """Send queued data until `finish` is called. Data that cannot be sent is dropped."""
         while (item := self.unsent.get()) is not None:
             with suppress(OSError):
                 connection.sendall(item[0])

@@ -64,7 +64,7 @@ async def agree_on_key(settings: Settings, own: socket.socket) -> bytes:
 
     Args:
         settings: The server's settings.
-        own: The listening socket at the address where other servers request the key.
+        own: This server's listening socket, on which other servers request the key.
     """
     assert settings.peer_tls is not None
     certificates = FileCertificates(settings.peer_tls)
@@ -99,7 +99,7 @@ async def _have_none(reader: asyncio.StreamReader, writer: asyncio.StreamWriter)
 
 
 class _Asking:
-    """One server's requests for the key; each distinct failure is logged once."""
+    """Requests the gossip key from peers, and logs each distinct failure only once."""
 
     def __init__(self, name: str, certificates: FileCertificates) -> None:
         self._name = name
@@ -107,7 +107,10 @@ class _Asking:
         self._reported: set[str] = set()
 
     async def ask(self, addresses: Sequence[Address]) -> bytes | None:
-        """Return a peer's key; b"" if the peer has no key, None if it does not respond."""
+        """Request the gossip key from a peer, and return the key.
+
+        Return b"" if the peer has no key yet, and None if the peer does not respond.
+        """
         for address in addresses:
             try:
                 async with asyncio.timeout(PATIENCE):

@@ -249,11 +249,13 @@ def second_port(url: Url) -> int:
 
 
 def own_place(url: Url) -> str | None:
-    """Resolve a URL; return the address if it is a local non-loopback address, otherwise None.
+    """Resolve a URL to an IP address and port of this host.
 
-    Gossip needs an IP address. On a host with several networks, the address selects the
-    network for the servers. A host name may refer to a proxy in front of this server, which
-    would not forward gossip.
+    Return None if the URL does not resolve to a local non-loopback address.
+
+    Gossip needs an IP address. On a host with several networks, the address determines which
+    network the servers use to communicate. A host name may refer to a proxy in front of this
+    server, which would not forward gossip.
     """
     try:
         found = socket.getaddrinfo(*url.address, type=socket.SOCK_STREAM)[0][4]
@@ -269,7 +271,7 @@ def own_place(url: Url) -> str | None:
 
 
 def _announced(urls: Sequence[Url], addresses: Sequence[tuple[str, int]]) -> str:
-    """Return the URLs as a tag value, with the bound port in place of an unspecified port."""
+    """Join the URLs with commas for a gossip tag; a URL with port 0 gets its bound address."""
     chosen = iter(addresses)
     texts = [
         url.text if url.port or url.path else f"http://{format_address(next(chosen, url.address))}"

@@ -52,7 +52,7 @@ class Url:
 
 @frozen
 class Keepalive:
-    """The `--grpc-keepalive-...` settings, in seconds; 0 disables the respective check.
+    """The `--grpc-keepalive-...` settings, in seconds; a value of 0 disables that check.
 
     Attributes:
         min_time: The minimum time between two pings of a client.
@@ -252,7 +252,7 @@ def _warnings(
 
 
 def _allowed(text: str) -> frozenset[str]:
-    """Return the entries of an allowlist, or no entries if the list allows everything."""
+    """Parse a comma-separated allowlist; the result is empty if the list allows everything."""
     entries = frozenset(text.lower().replace(",", " ").split())
     return frozenset() if "*" in entries else entries
 

@@ -143,8 +143,8 @@ class FrontendNode(NodeCore):
 
         Args:
             request: The request.
-            read: A function that returns the result, given the response or an error of
-                `StoreClient.write`.
+            read: A function that converts the outcome of the write to the result. Its argument is
+                either the response or an error that `StoreClient.write` would raise.
         """
         return self.local_client.write(request, read)
 
@@ -156,9 +156,9 @@ class FrontendNode(NodeCore):
         return self.local_client.read(request, read)
 
     def answer_soon(self, client: Answering) -> None:
-        """Schedule `client.write_frames` for the next batch of output.
+        """Schedule a call of `client.write_frames` for when the node next sends its pending output.
 
-        Responses to clients are written before the batch's messages to other servers.
+        The node writes responses to clients before it writes messages to other servers.
         """
         if self._service is None or self._service.is_over:
             asyncio.get_running_loop().call_soon(client.write_frames)

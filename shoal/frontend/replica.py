@@ -105,7 +105,10 @@ class FrontendReplica(Replica):
         self.changed()
 
     def snapshot_pieces(self) -> Iterator[bytes]:
-        """Return the current state in chunks; entries may be applied during the iteration."""
+        """Return a snapshot of the current state in chunks.
+
+        The caller may apply log entries while it iterates over the chunks.
+        """
         return self._measured(super().snapshot_pieces(), self.size_since)
 
     def _measured(self, pieces: Iterator[bytes], before: int) -> Iterator[bytes]:

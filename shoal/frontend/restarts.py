@@ -1,4 +1,4 @@
-"""Runs a server, and restarts it after its disk was full.
+"""Runs a server, and restarts the server if it fails because its disk is full.
 
 The whole server is restarted, not only its node. Clients' watches belong to the node's replica, and
 would never fire again if their connections outlived that replica.

@@ -99,7 +99,9 @@ class FrontendServer(ABC):
 
 @contextmanager
 def listening(place: str) -> Iterator[None]:
-    """Convert an `OSError` to a `CannotStart` that names the listen setting and its value.
+    """Convert an `OSError` in the `with` block to a `CannotStart` whose message names `place`.
+
+    `place` describes the setting that specifies the listen address, and the setting's value.
 
     Raises:
         CannotStart: The block raised an `OSError`.

@@ -63,9 +63,9 @@ def restrict_ciphers(context: ssl.SSLContext, suites: Iterable[str]) -> None:
 class ReloadingContext(ssl.SSLContext):
     """A server context that is rebuilt when one of its files changes.
 
-    Each connection uses a completely built context, so no check is skipped during a reload. A
-    client cannot resume a TLS session from before the reload. If the new files are invalid, the
-    previous context stays in use.
+    A new context is used only after it is completely built, so no connection skips certificate
+    verification during a reload. A client cannot resume a TLS session from before the reload. If
+    the new files are invalid, the previous context stays in use.
 
     Args:
         build: Returns a context from the current files.

@@ -53,7 +53,9 @@ class Family:
 
 
 def gauge(name: str, help: str, value: float | Mapping[str, float], label: str = "") -> Family:  # noqa: A002  # Prometheus' word
-    """Return a gauge with one value, or with one value for each value of a label.
+    """Return a gauge.
+
+    `value` is a number, or a mapping from each value of the label `label` to a number.
 
     >>> print(render([gauge("members", "Members.", {"alive": 2, "failed": 0}, "state")]), end="")
     # HELP members Members.
@@ -65,7 +67,10 @@ def gauge(name: str, help: str, value: float | Mapping[str, float], label: str =
 
 
 def counter(name: str, help: str, value: float | Mapping[str, float], label: str = "") -> Family:  # noqa: A002
-    """Return a counter with one value, or with one value for each value of a label."""
+    """Return a counter.
+
+    `value` is a number, or a mapping from each value of the label `label` to a number.
+    """
     return Family(name, "counter", help, _samples(value, label))
 
 

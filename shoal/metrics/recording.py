@@ -137,6 +137,9 @@ class Recorder:
 
 
 def summary(name: str, help: str, observed: Mapping[Labels, Distribution]) -> Family:  # noqa: A002  # as in `gauge`
-    """Return distributions as one metric, with the quantiles of the last minute."""
+    """Return a Prometheus summary with the last minute's quantiles of each distribution.
+
+    `observed` maps each set of labels to its distribution.
+    """
     samples = [sample for labels, each in observed.items() for sample in each.summary(labels)]
     return Family(name, "summary", help, samples)

@@ -1,4 +1,4 @@
-"""Validates the arguments that members and remote clients share."""
+"""Validates the constructor arguments that both members and remote clients accept."""
 
 from __future__ import annotations
 

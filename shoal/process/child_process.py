@@ -63,8 +63,8 @@ def end_group(group: int, reap: Callable[[], object] = lambda: None) -> None:
 
     Args:
         group: The process group ID, which is the PID of the group leader.
-        reap: A function that reaps the group leader if no other code does. The group exists until
-            the leader is reaped.
+        reap: A function that collects the exit status of the group leader. It is needed only if no
+            other code waits for that process. The group exists until the leader is reaped.
     """
     if not hasattr(os, "killpg"):  # Windows has no process groups
         with suppress(OSError):

@@ -118,7 +118,7 @@ def _folded(widths: Sequence[int], room: int) -> list[int]:
 
 
 def _lines(cells: Sequence[str], widths: Sequence[int], right: Sequence[bool]) -> list[str]:
-    """Return the lines of a row, as many as its longest cell needs."""
+    """Format one table row, wrapped onto as many lines as its longest cell needs."""
     folded = [_fold(cell, size) for cell, size in zip(cells, widths, strict=True)]
     lines = []
     for parts in zip_longest(*folded, fillvalue=""):
@@ -156,7 +156,10 @@ class Progress:
         self._written = 0
 
     def tell(self, state: str) -> None:
-        """Print `state`, unless the operation has just begun or a state was printed recently."""
+        """Print the progress message `state`, unless the rate limit suppresses the message.
+
+        Messages are suppressed just after the operation begins, and just after another message.
+        """
         now = time.monotonic()
         if now < self._next:
             return

@@ -59,7 +59,8 @@ class SerfAgent(Routing):
         now: The current time, in seconds on a monotonic clock.
         tags: Names and values that describe this member.
         keyring: The encryption keys. The agent modifies the keyring when the cluster changes keys.
-        stores_keys: Whether each change of the keyring emits `StoreKeys` and awaits `keys_stored`.
+        stores_keys: If true, the agent emits `StoreKeys` for each change of the keyring, and
+            completes the change only when the caller calls `keys_stored`.
         validates_names: Whether members whose name fails `is_valid_name` are rejected.
         accept: Called for a new or changed member; False rejects the member.
         accept_merge: Called with the peer's member list during a join; False rejects the join.
@@ -67,7 +68,8 @@ class SerfAgent(Routing):
             Requires `address`.
         coordinates: The `vivaldi` configuration; None disables coordinates.
         recovered: The state from the snapshot of an earlier run.
-        incarnation: The highest incarnation of an earlier run, if it is known.
+        incarnation: The highest incarnation number that this member used before its restart, if
+            known.
         known: Members to consider alive at startup.
         entropy: The source of nonces.
 
@@ -240,7 +242,7 @@ class SerfAgent(Routing):
             self._route()
 
     def stream_received(self, stream: int, data: bytes, now: float) -> None:
-        """Receive the next bytes of a stream, split at any position."""
+        """Receive the next bytes of a stream; `data` need not end at a message boundary."""
         if self._advance(now):
             self.membership.stream_received(stream, data, self._now)
             self._route()
@@ -314,7 +316,7 @@ class SerfAgent(Routing):
         return int(self._command(self.events.query, name, payload, now, **options))
 
     def respond(self, query: QueryReceived | int, payload: bytes, now: float) -> None:
-        """Respond to a query, once; see `SerfEvents.respond`."""
+        """Respond to a query. Only one response is allowed; see `SerfEvents.respond`."""
         self._command(self.events.respond, query, payload, now)
 
     def set_tags(self, tags: Mapping[str, str], now: float) -> None:
@@ -347,11 +349,14 @@ class SerfAgent(Routing):
         return int(self._command(self.events.list_keys, now))
 
     def rotate_keys(self, rotation: bytes | Rotation, now: float) -> None:
-        """Replace the keys of all members with one key; see `SerfEvents.rotate_keys`."""
+        """Replace every member's keyring with a single key; see `SerfEvents.rotate_keys`."""
         self._command(self.events.rotate_keys, rotation, now)
 
     def keys_stored(self, number: int, now: float, *, error: str = "") -> None:
-        """Report that the keys of a `StoreKeys` are on disk, or pass the write's `error`."""
+        """Report the result of writing the keys of the `StoreKeys` effect `number` to disk.
+
+        Pass `error` if the write failed.
+        """
         self._command(self.events.keyring_changed, number, now, error=error)
 
     def _command(self, method: Callable[..., Any], *args: Any, **options: Any) -> Any:

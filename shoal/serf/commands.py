@@ -131,7 +131,7 @@ class Commands:
     # --- members and this agent --------------------------------------------------------------
 
     def _filter_members(self, client: Client, asked: Asked) -> None:
-        """List members; as in Serf, an invalid expression closes the connection."""
+        """List the matching members. As in Serf, an invalid filter regex closes the connection."""
         wanted = asked.fields
         try:
             tags = {tag: whole(text) for tag, text in wanted["Tags"].items()}

@@ -1,4 +1,4 @@
-"""The network coordinates of this member and its peers, which acks carry as payloads.
+"""The network coordinates of this member and its peers, exchanged in the payloads of ping acks.
 
 Source: serf's ping_delegate.go.
 """

@@ -4,8 +4,9 @@ Files are replaced atomically, so that a crash at any moment leaves the old cont
 (Serf overwrites the files in place.) The snapshot is in snapshots.py.
 
 Both files use Serf's formats. The keyring file is a list of base64 keys, with the primary key
-first. The tags file is an object with string values. Neither format has room for a version. Put any
-additional state into a separate file, so that Serf can still read these two files.
+first. The tags file is an object with string values. Neither format has a version field. Future
+versions must store any additional state in a separate file, so that Serf can still read these two
+files.
 
 Source: serf's cmd/serf/command/agent/agent.go, keymanager.go.
 """

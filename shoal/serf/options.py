@@ -3,7 +3,7 @@
 `Options` has all settings: the key in a configuration file, the type, the default, and the flag if
 there is one. Flags override files, and later files override earlier ones; lists are concatenated.
 
-Settings that depend on host services are not implemented, and are rejected rather than ignored:
+The following settings depend on services of the host and are not implemented, so they are rejected:
 multicast DNS discovery, network interfaces by name, syslog and statsd.
 
 Source: serf's cmd/serf/command/agent/command.go and config.go.
@@ -247,7 +247,7 @@ def _flags(arguments: Sequence[str]) -> list[tuple[str, str]]:
 
 
 def _advice(word: str, found: list[tuple[str, str]]) -> str:
-    """Return a suggestion for a word that is not a flag."""
+    """Return a hint for the error message about a command-line argument that is not a flag."""
     if word[:1] in ("\u2010", "\u2011", "\u2012", "\u2013", "\u2014", "\u2212"):
         return f": its first character is not an ASCII hyphen; write -{word[1:]}"
     if found and found[-1][0] in _BOOLEAN_FLAGS:

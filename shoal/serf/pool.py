@@ -1,9 +1,9 @@
 """Check before joining whether a Consul gossip pool would reject this member.
 
 A Consul server responds to a join with its whole state, and only then decides whether to accept the
-joiner's state, so a rejected member is never notified. Consul's clients therefore apply the same
-rules to the server's state. This module applies the datacenter rule if the local member's tags
-describe a Consul client.
+joining member. A rejected member is therefore never notified. To detect a rejection, a Consul
+client applies the server's acceptance rules to the state that it receives. This module applies the
+datacenter rule if the local member's tags describe a Consul client.
 
 Source: consul's agent/consul/merge.go.
 """
@@ -20,8 +20,8 @@ def refusal(tags: Mapping[str, str], others: Iterable[Node]) -> str | None:
     """Return why a pool of these members would reject this member, or None.
 
     Args:
-        tags: The local member's tags. Only a Consul client's tags, `role=node` and `dc`, are
-            checked.
+        tags: The local member's tags. The check applies only if the tags identify a Consul client,
+            with `role=node` and a `dc` tag.
         others: The members of the pool.
     """
     if tags.get("role") != "node" or "dc" not in tags:

@@ -84,7 +84,7 @@ class Process:
     # --- joining -----------------------------------------------------------------------------
 
     async def _join(self) -> None:
-        """Join the members of `-join`.
+        """Join the cluster through the addresses given with `-join`.
 
         Raises:
             CannotStart: No member responds.
@@ -98,7 +98,7 @@ class Process:
             print(f"    Join completed. Synced with {contacted} initial agents", flush=True)
 
     async def _retry_join(self) -> None:
-        """Join the members of `-retry-join`, retrying until one responds.
+        """Join through the addresses given with `-retry-join`, retrying until a member responds.
 
         Raises:
             CannotStart: No member has responded after `-retry-max` attempts.

@@ -95,7 +95,7 @@ class WrongPool:
 
 
 class Routing:
-    """The three state machines, and their outputs that have not been routed yet.
+    """The three state machines, and the queue of outputs that have not been routed yet.
 
     Args:
         now: The current time, in seconds of the caller's clock.
@@ -253,7 +253,7 @@ class Routing:
         self._rejoins.pop(number, None)
 
     def _rejoin(self, addresses: tuple[Address, ...], names: tuple[str, ...]) -> None:
-        """Rejoin the cluster of an earlier run through the first of `addresses`.
+        """After a restart, rejoin the previous cluster through the first address in `addresses`.
 
         If that join fails, `_join_finished` tries the remaining addresses in order.
         """

@@ -91,8 +91,8 @@ class Running:
     def _on_output(self, output: object) -> None:
         """Queue an output for the next event-loop iteration.
 
-        The delay lets the call that caused the output first register the number that the output
-        refers to.
+        An output may refer to a join or query by its number. The delay lets the caller register
+        that number before the output is handled.
         """
         if not self._outputs:
             asyncio.get_running_loop().call_soon(self._handle_outputs)

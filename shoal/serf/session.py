@@ -73,7 +73,8 @@ class Session:
         key: The key that a client must send first; empty if none is needed.
 
     Attributes:
-        over: Why the connection has to be closed after the last `take`; empty while it is open.
+        over: The reason why the session has ended, or "" while the session is open. Once it is set,
+            the owner must send the bytes from `take` and close the connection.
         streams: Data that the session's owner stores for each open stream, by the sequence number
             of the request that opened the stream.
         monitor: The number of the request that began the monitor, if there is one.
@@ -100,7 +101,7 @@ class Session:
     # --- in ----------------------------------------------------------------------------------
 
     def receive(self, data: bytes) -> None:
-        """Receive the next bytes from the client, split at any position."""
+        """Receive the next bytes from the client; `data` need not end at a message boundary."""
         if self.over:
             return
         try:
@@ -164,7 +165,10 @@ class Session:
             raise BadRequest(repr(error)) from None
 
     def _take_value(self, value: object) -> Asked | None:
-        """Handle a header, or the last header's body; return the request if it is complete."""
+        """Handle one msgpack value, which is either a request's header or its body.
+
+        Return the request if it is now complete.
+        """
         if self._header is not None:
             (command, number), self._header = self._header, None
             return Asked(number, command, read_fields(value, COMMANDS[command]))
@@ -216,12 +220,16 @@ class Session:
     # --- out ---------------------------------------------------------------------------------
 
     def answer(self, number: int, error: str = "", body: Mapping[str, Any] | None = None) -> None:
-        """Respond to a request, or send a record for the stream, monitor or query that it opened.
+        """Send a response to the request `number`.
+
+        If the request opened a stream, a monitor or a query, this method also sends each later
+        record.
 
         Args:
             number: The request's number.
             error: Serf's error message; empty if there is none.
-            body: The map after the header, if there is one.
+            body: The response body, which is sent after the header; None if the response has no
+                body.
         """
         self._out += pack({"Error": error, "Seq": number})
         if body is not None:
@@ -236,7 +244,10 @@ class Session:
     # --- queries in the records of streams ---------------------------------------------------
 
     def expect_response(self, query: Any) -> int:
-        """Record a query that is sent to the client; return the number for responding to it."""
+        """Record a query that is forwarded to the client.
+
+        Return the number with which the client must identify the query when it responds.
+        """
         self._last_query += 1
         self._pending[self._last_query] = query
         if len(self._pending) > PENDING_MAX:

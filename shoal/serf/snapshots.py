@@ -38,7 +38,8 @@ class SnapshotFile:
 
     Args:
         path: The file; created if it doesn't exist.
-        rejoin_after_leave: Whether to recover members from before a leave.
+        rejoin_after_leave: Whether to recover the list of known members even if the agent had left
+            the cluster.
         journal: The log, for damaged lines and disk errors.
 
     Attributes:
@@ -95,7 +96,8 @@ class SnapshotFile:
     def _flush(self, *, sync: bool = False) -> None:
         """Write the buffered lines, and replace the file if it is too large or incomplete.
 
-        With `sync`, the replacement is attempted even if an attempt failed recently.
+        After a failed replacement, the next attempt normally waits for `RETRY_INTERVAL` seconds. If
+        `sync` is true, the attempt is made immediately.
         """
         self._cancel_timer()
         snapshot, now = self._snapshot, self._loop.time()

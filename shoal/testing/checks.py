@@ -52,11 +52,13 @@ class Checks:
         return _Found(pattern, self.printed, groups=groups)
 
     def check_once(self, pattern: str, *, of: Iterable[object] | None = None) -> None:
-        r"""Assert that no value of a pattern is printed twice, and that some value is printed.
+        r"""Assert that no two printed lines match `pattern` with the same value.
+
+        Unless `of` is given, at least one line must match.
 
         Args:
             pattern: Matches a completed job, such as `r"does job (\d+)"`.
-            of: The values that must all be printed. By default any values are accepted.
+            of: The values that must all be printed. By default, no particular value is required.
         """
         counts = Counter(self.found(pattern))
         if twice := [job for job, count in counts.items() if count > 1]:
@@ -83,7 +85,8 @@ class Checks:
             pattern: Matches an acknowledgement, such as `r"accepts (\S+)"`.
             among: The values that exist, such as `cluster.found(r"ships (\S+)")`. The default is
                 the store's keys, which are read once all replicas agree.
-            timeout: Virtual seconds to wait for the last values to appear; 30 by default.
+            timeout: Virtual seconds to wait for all acknowledged values to appear in `among`; 30 by
+                default.
             within: An alias of `timeout`.
         """
         wanted = _found(pattern, self.printed[: self._in_time])
@@ -156,17 +159,18 @@ class Checks:
         A process holds a resource from a line that matches `begins` until a line that matches
         `ends`, or until the process dies. Time during which the process is paused is excluded. The
         first 0.1 s after a pause is also excluded, because the process cannot yet know that it has
-        lost a lock. The same grace period applies at the start of each hold. If the patterns have a
-        group, the threads and tasks of one process are also checked.
+        lost a lock. The first 0.1 s after a process acquires the resource is excluded as well. If
+        the patterns have a group, the threads and tasks of one process are also checked.
 
         Args:
-            begins: Matches the line that starts a hold, such as `r"leads (\w+)"` or `"leads"`. A
-                group must capture the resource, not the holder.
-            ends: Matches the line that ends a hold. Print that line before the lock is released, in
-                a `finally` block inside the lock's block, because the block is cancelled when the
-                lock is lost.
-            step: Seconds by which two holds may overlap. If the program is not cancelled but checks
-                `lock.is_held` before each step, pass the duration of its longest step.
+            begins: Matches the line that reports the acquisition of a resource, such as
+                `r"leads (\w+)"` or `"leads"`. A group must capture the resource, not the holder.
+            ends: Matches the line that reports the release of a resource. Print that line before
+                the lock is released, in a `finally` block inside the lock's block, because the
+                block is cancelled when the lock is lost.
+            step: Seconds for which two processes may hold the same resource without failing the
+                check. If the program is not cancelled but checks `lock.is_held` before each step,
+                pass the duration of its longest step.
 
         Raises:
             ValueError: `begins` matches the name of the holder instead of the resource.
@@ -195,8 +199,8 @@ class Checks:
 
         Args:
             most: The maximum number of concurrent activities.
-            begins: Matches the start of one activity, such as `r"begins (\w+)"`. Without a group,
-                each process counts at most once.
+            begins: Matches the start of one activity, such as `r"begins (\w+)"`. If the pattern has
+                no group, each process counts as at most one activity.
             ends: Matches the end of the same activity.
             step: See `check_one_holder`.
         """
@@ -250,7 +254,10 @@ class Checks:
         return holders
 
     def _lines(self, pattern: str, value: str | None = None) -> list[Event]:
-        """Return the printed lines that match `pattern` and, if given, have the value `value`."""
+        """Return the printed lines that match `pattern`.
+
+        If `value` is not None, return only the lines whose match has that value.
+        """
         return [
             line
             for line in self._trace.of(Kind.STDOUT)
@@ -258,7 +265,7 @@ class Checks:
         ]
 
     def _hint(self, pattern: str) -> str:
-        """Return advice if the pattern matches lines on standard error."""
+        """Return advice to use `merge_stderr` if `pattern` matches standard error, otherwise ""."""
         if not any(re.search(pattern, str(line.detail)) for line in self._trace.of(Kind.STDERR)):
             return ""
         return (
@@ -294,7 +301,7 @@ class _Found(list[Any]):
         self._pattern, self._lines = pattern, lines
 
     def values(self) -> list[str]:
-        """Return the pattern's current values, including matches in lines printed since."""
+        """Return the values of all matches, including lines printed after this list was created."""
         return _found(self._pattern, self._lines)
 
 

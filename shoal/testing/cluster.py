@@ -94,20 +94,22 @@ class Cluster(Checks):
         environment: Callable[[Any], Mapping[str, object]] | None = None,
         merge_stderr: bool = False,
     ) -> None:
-        """Run a program on every host while faults are injected, and return when the time is up.
+        """Run a program on every host for `virtual_minutes`, while faults are injected.
 
         A process is restarted if it is killed, exits with a non-zero code, or raises an error that
         a fault can cause. Those errors are `ShoalError`, `OSError` (which includes `TimeoutError`),
         `CancelledError`, and the network errors of asyncio and common HTTP libraries. Any other
-        exception fails the test. So do a crash loop and `SystemExit(2)`, which signals a rejected
-        command line. The programs keep running after this method has returned.
+        exception fails the test. The test also fails if the program is in a crash loop or raises
+        `SystemExit(2)`, which signals a rejected command line. The programs keep running after this
+        method has returned.
 
         If the test calls `run` again with the same program, that program keeps running. If it
         passes a different program, the new one replaces it.
 
         Args:
             main: An async or blocking function. Each process imports its own copy of the program.
-            virtual_minutes: The duration. The last 30 seconds have no faults.
+            virtual_minutes: The duration of the run, in minutes of virtual time. The last 30
+                seconds have no faults.
             arguments: Returns the arguments of `main` for a host. The host has a `name`, an IP
                 `address`, a `directory`, `peers` (the names of the other hosts) and `others` (the
                 addresses that a `Node` joins). The arguments are also in `sys.argv`, and a
@@ -167,7 +169,7 @@ class Cluster(Checks):
             self._world.loop.fail(error)
 
     def _enter(self, process: Process) -> None:
-        """Switch the interpreter's global state to another process."""
+        """Activate the modules, event-loop state and working directory of `process`."""
         assert self._modules is not None
         self._modules.enter(process)
         self._loop_locals.enter(process)

@@ -65,7 +65,8 @@ def refuse(what: str, loop: Any = None, *, where: str = "") -> NoReturn:
     Args:
         what: The feature that cannot be simulated: a key of `_ADVICE`.
         loop: The simulation's event loop; required outside the loop's thread.
-        where: The address or source line, if the traceback does not show it.
+        where: The network address or source line to name in the message, if the traceback does not
+            show that location.
     """
     place = f" ({where})" if where else ""
     error = CannotSimulate(f"{what}{place} cannot be simulated: {_ADVICE[what]}")

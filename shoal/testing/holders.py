@@ -94,8 +94,8 @@ def overlap_within_process(  # noqa: C901 - one pass over the trace
 ) -> tuple[Span, Span] | None:
     """Return two periods in which threads or tasks of one process hold the same resource.
 
-    A thread is checked only if that same thread prints both the `begins` line and the `ends` line.
-    Otherwise the lines may describe the whole process.
+    A period is checked only if one thread prints both its `begins` line and its `ends` line. Lines
+    from different threads may describe the whole process instead of one thread.
     """
     begin, end = re.compile(begins), re.compile(ends)
     if not (begin.groups and end.groups):

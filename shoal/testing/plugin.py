@@ -14,7 +14,7 @@ from shoal.testing.runner.summary import PREFIX
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the options."""
+    """Add the `--shoal-...` command-line options to pytest."""
     group = parser.getgroup("shoal", "simulation with shoal.testing")
     group.addoption("--shoal-seeds", metavar="N|FIRST-LAST", help="the seeds of each test")
     group.addoption(
@@ -26,7 +26,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Pass the options on as environment variables."""
+    """Copy the command-line options to the environment variables that the simulator reads."""
     patch = pytest.MonkeyPatch()
     config.add_cleanup(patch.undo)
     for option, variable in (("shoal_seeds", SEEDS), ("shoal_check_determinism", DETERMINISM)):

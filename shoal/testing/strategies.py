@@ -125,7 +125,7 @@ class Scenario:
             time.sleep(60 * self.virtual_minutes)
 
     def _left(self, host: str) -> list[Call]:
-        """Return a host's remaining calls."""
+        """Return the calls on `host` whose scheduled time has not passed yet."""
         now = time.monotonic()
         return [call for call in self.calls if call.host == host and call.at >= now]
 
@@ -226,7 +226,10 @@ def scenarios(
 
 
 def _bearable(drawn: list[Fault]) -> tuple[Fault, ...]:
-    """Return faults in time order, without disk losses that would destroy a quorum's data."""
+    """Sort faults by time, and omit each disk loss within `ALONE` seconds of another fault.
+
+    Such a combination could destroy the data of a quorum.
+    """
 
     def is_alone(disk: Fault) -> bool:
         return all(

@@ -14,7 +14,7 @@ class Stage:
     """One cluster of a replay.
 
     Attributes:
-        title: The caption of this cluster; "" if the replay has only one.
+        title: The caption of this cluster; "" if the replay has only one cluster.
         records: The cluster's trace records, in time order.
     """
 

@@ -141,12 +141,12 @@ class _Recorder:
             LOGGER.warning("%s: records end here: %s", self._name, error)
 
     def _member(self, address: Address) -> str:
-        """Return the name of the member at an address; the address itself if there is none."""
+        """Return the name of the member at `address`, or the address if no member is known."""
         if address not in self._names:
             self._names = {node.address: node.name for node in self._machine.membership.nodes}
         return self._names.get(address, f"{address[0]}:{address[1]}")
 
     def _server(self, server: str) -> str:
-        """Return the name of a server's member; the server's id if the member is unknown."""
+        """Return the member name for the server ID `server`, or the ID itself if it is unknown."""
         known = self._machine.servers.get(server)
         return server if known is None else str(known.name)

@@ -28,7 +28,7 @@ def read_records(lines: Iterable[str], name: str = "line") -> list[Record]:
 
     Args:
         lines: The lines of the file.
-        name: The prefix of the line number in error messages.
+        name: The name of the file, which error messages show before the line number.
 
     Raises:
         RecordError: A line is not a record.

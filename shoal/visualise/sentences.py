@@ -1,4 +1,4 @@
-"""Explains each record in one sentence, with the terms of the papers.
+"""Explains each trace record in one sentence, using the terms of the protocol's paper.
 
 This module defines the sentences, and does not depend on the HTML page.
 """
@@ -42,7 +42,10 @@ class _Unknown:
 
 
 class _Fields(dict[str, object]):
-    """A record's fields, plus `about`, the member that a packet's first message is about."""
+    """A record's fields, and an additional field `about`.
+
+    `about` names the member that is the subject of the first message in a packet.
+    """
 
     def __missing__(self, key: str) -> object:
         return _about(self)[0] if key == "about" else _Unknown()

@@ -65,7 +65,8 @@ class ZookeeperNode(FrontendNode):
     def is_outnumbered(self, participants: Collection[str]) -> bool:
         """Return whether a majority of the participants has bootstrapped another cluster.
 
-        This happens if empty servers start without the server that has the imported data.
+        This happens if servers with empty data directories start while the server that has the
+        imported data is down.
         """
         elsewhere = [
             known

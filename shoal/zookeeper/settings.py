@@ -89,8 +89,8 @@ class Security:
         super_users: The identities that pass every ACL check.
         digest_algorithm: The `hashlib` name for the scheme "digest"; None if the scheme is
             disabled.
-        required_schemes: The schemes of which a client must use at least one. If the set is empty,
-            authentication is optional.
+        required_schemes: A client must authenticate with at least one of these schemes. If the set
+            is empty, authentication is optional.
         ensemble_names: The ensemble names that clients may request; if empty, any name is accepted.
         audits: Whether writes are logged.
     """
@@ -109,9 +109,11 @@ class Settings:
 
     Attributes:
         directory, log_directory: `dataDir` and `dataLogDir`.
-        may_bootstrap: Whether an empty server may bootstrap an ensemble.
-        client: The plaintext address; port 0 selects a free port, and -1 disables the port.
-        secure, client_tls: The TLS address and its settings, or None.
+        may_bootstrap: Whether a server without data may bootstrap an ensemble.
+        client: The address for unencrypted client connections; port 0 selects a free port, and -1
+            disables the port.
+        secure, client_tls: The address for TLS client connections, and its TLS settings. Both are
+            None if that port is disabled.
         tick_time, session_min, session_max: The length of a tick, and the minimum and maximum
             session timeout.
         per_host, per_port: The maximum number of connections from one address and to one port.
@@ -195,7 +197,7 @@ def read_settings(path: Path) -> Settings:
 
 
 def make_settings(given: Mapping[str, str], folder: Path = Path()) -> Settings:
-    """Return the settings that keys and values describe.
+    """Build a server's settings from the keys and values of `zoo.cfg`.
 
     Args:
         given: The keys and values.

@@ -68,7 +68,10 @@ async def put(store: Client, options: argparse.Namespace) -> int:
 
 
 async def delete(store: Client, options: argparse.Namespace) -> int:
-    """Delete one key or a prefix, and print the number of deleted keys; return 1 if it is 0."""
+    """Delete one key or all keys with a prefix, and print the number of deleted keys.
+
+    Return the exit code 1 if no key was deleted.
+    """
     with report_if_slow("waiting for the store"):
         if options.prefix:
             count = await store.delete_all(options.name)
@@ -107,8 +110,9 @@ async def lock(store: Client, options: argparse.Namespace) -> int:
 async def _prepare_lock_key(store: Client, name: str) -> bytes | None:
     """Create the lock's persistent key; return the value to store while the command runs.
 
-    If the key's value is empty, the result is the client's name, which identifies the holder. The
-    result is None if a user has stored a value, so that the value is preserved, and for etcd.
+    If the key's value is empty, the result is the client's name, which identifies the holder. If
+    the key already has a value, the result is None, so that the value is preserved. For etcd, no
+    key is created and the result is None.
     """
     if not store.url.startswith("shoal:"):  # etcd's locks use only the keys under the name
         return None

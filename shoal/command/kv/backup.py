@@ -1,9 +1,9 @@
 """`shoal kv export` and `shoal kv import`: keys as JSON, in the form of `consul kv export`.
 
 A key that expires has the additional field `ttl`, in seconds. The TTL restarts on import. An import
-advances the store's revision, so that fencing tokens exceed the exported cluster's tokens. Sessions
-are not exported, and neither are the keys that they own. The import advances the counters of
-`Create(sequence="counter")` past the numbers in the imported names.
+advances the store's revision, so that new fencing tokens are greater than all tokens that the
+source cluster issued. Sessions are not exported, and neither are the keys that they own. The import
+advances the counters of `Create(sequence="counter")` past the numbers in the imported names.
 
 etcd does not distinguish a session from a TTL, so a key with a lease is exported with the lease's
 `ttl`. etcd has neither flags nor counters, and a client cannot advance its revision.

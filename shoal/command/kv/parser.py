@@ -230,7 +230,8 @@ class Command(NamedTuple):
     Attributes:
         story: The subcommand's purpose, in one line.
         about: The description for `--help`.
-        add: Adds the subcommand's arguments, except for the key and the cluster.
+        add: Adds the subcommand's arguments to a parser, except for the key and the flags that
+            select the cluster.
         read: Reads files and standard input. This runs before the event loop starts, so that Ctrl-C
             can interrupt a read.
         takes_key: Whether the first argument is a key.

@@ -176,7 +176,7 @@ class Cluster:
     async def _wait_for_state(self, victim: Member, state: str, *, everybody: bool) -> None:
         """Wait until the other running members see `victim` in `state`.
 
-        If `everybody` is false, one such member is enough.
+        If `everybody` is false, wait only until one of those members sees that state.
         """
         goals = {"dead": ("dead", "gone")}.get(state, (state,))
 
@@ -206,7 +206,7 @@ class Cluster:
                 await member.kill()
 
     def summary(self) -> str:
-        """Return the final table: each member's statistics before it left, and its status."""
+        """Return a table of each member's final status and its statistics before it left."""
         heads = ("member", "incarnation", "knows", "health", "probes", "unanswered", "suspicions")
         more = ("refutations", "packets out", "kB out", "rejected", "fate")
         fates = {member.name: member.fate for member in self.members}

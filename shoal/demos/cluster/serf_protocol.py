@@ -25,7 +25,7 @@ _TIMED = (MessageType.LEAVE, MessageType.JOIN, MessageType.PUSH_PULL)
 
 
 class SerfGuest:
-    """Serf's member clock for one member, and the three messages that use it."""
+    """One member's Lamport clock for Serf membership, and the three messages that use it."""
 
     def __init__(self, name: str) -> None:
         self.name = name

@@ -1,7 +1,8 @@
 """Combine the events of many members into one timeline.
 
-Each member reports the same change at a different time. The first report prints a line, and the
-last prints how long the change took to reach all members.
+Each member reports the same change at a different time. The timeline prints the change when the
+first member reports it. When the last member reports the change, the timeline prints how long the
+change took to reach all members.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class Timeline:
     """Prints the events of all members, each change once.
 
     Args:
-        clock: Returns the seconds since the beginning.
+        clock: Returns the seconds since the demonstration started.
         audience: Returns the names of the running local members, to detect when a change has
             reached all of them.
     """

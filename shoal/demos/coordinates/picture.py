@@ -29,7 +29,11 @@ def flattened(coordinates: list[Coordinate]) -> list[list[float]]:
 
 
 def typical(simulation: Simulation) -> int:
-    """Return the node with the median error among the half of the nodes farthest from node 0."""
+    """Select a typical node for the example distance from node 0.
+
+    Take the half of the nodes that are farthest from node 0, and return the node with the median
+    estimation error among them.
+    """
     coordinates, model = simulation.coordinates, simulation.model
     known = [i for i in range(1, model.size) if not isnan(model.truth(0, i))]
     others = sorted(known or [1], key=lambda i: model.truth(0, i))
@@ -39,7 +43,10 @@ def typical(simulation: Simulation) -> int:
 
 
 def draw_map(axes: Axes, simulation: Simulation, labels: tuple[str, ...]) -> None:
-    """Draw each node as a disc that grows with its height, and one distance as an example."""
+    """Draw each node as a disc whose size shows the height of its Vivaldi coordinate.
+
+    A line from node 0 to a typical node shows one distance as an example.
+    """
     coordinates, points = simulation.coordinates, flattened(simulation.coordinates)
     if labels and len(set(labels)) == len(labels):  # names, not groups
         for point, name in zip(points, labels, strict=True):
@@ -71,7 +78,7 @@ def draw_map(axes: Axes, simulation: Simulation, labels: tuple[str, ...]) -> Non
 
 
 def draw_errors(axes: Axes, curves: dict[str, Curve]) -> None:
-    """Draw the median error over the rounds, with the profile's name at the end of its line."""
+    """Plot each profile's median error per round, and label each curve with the profile's name."""
     for name, curve in curves.items():
         rounds, errors = zip(*curve, strict=True)
         axes.plot(rounds, errors, color=PROFILE_COLOURS[name], linewidth=2.4)

@@ -13,7 +13,10 @@ from shoal.parsing.durations import SECOND, parse_duration
 
 @frozen
 class Retention:
-    """How much history is kept, in revisions or seconds; if both are 0, all history is kept."""
+    """The amount of history that compaction retains, as a number of revisions or of seconds.
+
+    If both numbers are 0, all history is retained.
+    """
 
     revisions: int = 0
     seconds: float = 0.0

@@ -155,7 +155,7 @@ class Connection:
         self.sender.flush()
 
     def set_room(self, has_room: bool) -> None:
-        """Record whether the socket accepts more data."""
+        """Record whether the socket's send buffer has room for more data."""
         self.sender.has_room = has_room
         if has_room:
             self._unread = 0
@@ -174,7 +174,7 @@ class Connection:
         self.sender.put(frame(PING, 0, 0, bytes(8)))
 
     def acknowledge_ping(self) -> None:
-        """Acknowledge the deferred ping, if there is one, and stop deferring."""
+        """Acknowledge the deferred ping, if there is one, and set `defers_ping` to False."""
         self.defers_ping = False
         if self._deferred_ping is not None:
             self.sender.put(frame(PING, ACK, 0, self._deferred_ping))

@@ -45,7 +45,7 @@ class Stream:
             window.
         window: Bytes that the client can still accept on this stream.
         waiting: Queued parts of the response, possibly followed by the trailers.
-        drained: Called when the queue becomes empty.
+        drained: Called when `waiting` becomes empty.
     """
 
     __slots__ = ("call", "drained", "has_ended", "id", "unconfirmed", "waiting", "window")
@@ -69,7 +69,7 @@ class Sender:
 
     Attributes:
         window: Bytes that the client can still accept on the connection.
-        has_room: Whether the socket accepts more data.
+        has_room: Whether the socket's send buffer has room for more data.
         streams: The requests in flight.
         has_responded: Set whenever a part of a response is sent; the owner resets the flag.
     """

@@ -136,9 +136,10 @@ class Backend:
         return lambda message, caller: self.change(name, message, caller)
 
     def administering(self, name: str) -> Respond:
-        """Return a handler like that of `changing`, which also waits for the local replica.
+        """Return a handler that replicates each request and waits until this server applies it.
 
-        The handler responds after this server has applied the entry, or after the wait has failed.
+        If the wait fails, the handler still returns the response, because the request has
+        succeeded.
         """
 
         async def respond(message: bytes, caller: Caller) -> bytes:
@@ -181,8 +182,8 @@ class Backend:
     async def monitor_quota(self) -> None:
         """Check the database size periodically, until cancelled.
 
-        Raise the NOSPACE alarm if the size has grown and exceeds this server's quota. This check
-        covers writes that other servers have accepted.
+        Raise the NOSPACE alarm if the size has grown and exceeds this server's quota. The periodic
+        check is needed because writes through other servers also increase the size.
         """
         size = self.size
         while True:
@@ -223,11 +224,11 @@ class Backend:
         return self._answer(self.copy.read(encode_request(method, self.user(caller), message)[1:]))
 
     async def until_acknowledged(self) -> None:
-        """Wait until the local replica has every revision that this server has acknowledged.
+        """Wait until the local replica has applied every write that this server acknowledged.
 
-        A follower relays the leader's response before applying the entry. A follower that is
-        partitioned at that moment stops waiting after an election timeout, and serves its stale
-        replica.
+        A follower relays the leader's response to the client before applying the entry itself. If
+        the follower is partitioned between those two steps, it stops waiting after an election
+        timeout, and serves its stale replica.
         """
         if (wanted := self._acknowledged) > self.etcd.revision:
             try:

@@ -174,7 +174,7 @@ class Cluster:
             LOGGER.warning(text, backend.node.name, ",".join(urls))
 
     async def member_add(self, message: bytes, caller: Caller) -> bytes:
-        """Reserve a member ID; the server becomes a voter once it has joined and caught up.
+        """Reserve a member ID for a new server, which becomes a voter once it has caught up.
 
         A learner does not become a voter until it is promoted.
         """
@@ -192,7 +192,10 @@ class Cluster:
         return self._answer(pb.MemberAddResponse, member=pb.Member(**added))
 
     async def member_remove(self, message: bytes, caller: Caller) -> bytes:
-        """Remove a server. A running server leaves and stops; a dead server is demoted."""
+        """Remove a server from the cluster.
+
+        A running server leaves the cluster and stops. A dead server is removed from the voters.
+        """
         node = self._backend.node
         server = await self._find(parsed(pb.MemberRemoveRequest, message).ID)
         if tuple(node.raft.configuration.voters) == (server.raft_id,):
@@ -221,7 +224,10 @@ class Cluster:
                         self._backend.node.force_leave(known.name)
 
     async def member_update(self, message: bytes, caller: Caller) -> bytes:
-        """Record a server's peer URLs, which apply until the server restarts with other flags."""
+        """Record new peer URLs for a server.
+
+        The URLs apply until that server restarts with different flags.
+        """
         request = parsed(pb.MemberUpdateRequest, message)
         _check(request.peerURLs)
         await self._find(request.ID)
@@ -269,7 +275,7 @@ class Cluster:
                     await backend.change("Publish", encoded(request), Caller({}, is_server=True))
 
     def _is_in_sync(self, raft_id: str) -> bool:
-        """Return whether a learner has enough of the leader's log to be promoted.
+        """Return whether a learner has replicated enough of the leader's log to be promoted.
 
         Only the leader tracks that progress. A follower returns True for every Raft learner.
         """

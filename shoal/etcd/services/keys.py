@@ -90,7 +90,11 @@ class Keys:
         return backend.read(name, message, caller, is_local=is_local)
 
     def _admit(self, name: str, size: int, operations: int) -> str:
-        """Check this server's request limits; return the method name to use in the log entry."""
+        """Reject a request that exceeds this server's limits on size or number of operations.
+
+        Return the method name for the log entry. The name has the prefix `LARGE` if the request
+        exceeds etcd's default limits and all servers support such requests.
+        """
         size = size and size + LOG_OVERHEAD
         if operations > self._limits[0]:
             raise refused("too many operations in txn request", Code.INVALID_ARGUMENT)

@@ -81,7 +81,10 @@ async def read_txn(
 
 
 def _defer(request: Any) -> bool:
-    """Set `count_only` on a request if `_select` can read its keys; return whether it was set."""
+    """Change a range request to `count_only` if `_select` can read the keys separately.
+
+    Return whether the request was changed.
+    """
     if request.count_only or sorts_first_keys_only(translation.range_request(request)):
         return False
     request.count_only = True

@@ -1,8 +1,8 @@
 """Calls that a server rejects so that the client fails over to another server.
 
-While there is no leader, a call with the metadata `hasleader` is rejected, so that the
-client does not wait or watch a stale replica. A learner serves only its status, snapshots
-and serializable reads.
+While there is no leader, a call with the metadata `hasleader` is rejected, so that the client
+neither blocks on this server nor watches a stale replica. A learner serves only its status,
+snapshots and serializable reads.
 
 Source: etcd server/etcdserver/api/v3rpc/interceptor.go.
 """
@@ -90,7 +90,7 @@ class LeaderGuard:
                 self._streams.pop().reschedule(0)
 
     def _requires_leader(self, caller: Caller) -> bool:
-        """Return whether a call requires a leader; reject the call if there is none."""
+        """Return whether a call requires a leader; reject such a call if no leader is known."""
         if caller.metadata.get(b"hasleader") != b"true":
             return False
         if not self._backend.node.raft.leader:

@@ -1,9 +1,9 @@
 """The Lock and Election services, which admit one holder at a time, in request order.
 
-Each contender writes a key under the lock or election name, attached to the contender's lease. The
-owner of the oldest key holds the lock or is the leader. Every other contender waits for the
-deletion of the preceding key. Clients that implement the same recipe themselves, such as
-`etcdctl lock`, therefore interoperate.
+Each contender writes a key whose prefix is the name of the lock or election. The key is attached to
+the contender's lease. The owner of the oldest key holds the lock or is the leader. Every other
+contender waits for the deletion of the preceding key. Clients that implement the same recipe
+themselves, such as `etcdctl lock`, therefore interoperate.
 
 Source: etcd client/v3/concurrency, server/etcdserver/api/{v3lock,v3election}.
 """
@@ -186,7 +186,7 @@ class Recipes:
 
 
 def _below(name: bytes) -> tuple[bytes, bytes]:
-    """Return the start and the exclusive end of the key range under a name."""
+    """Return the start and the exclusive end of the range of keys with the prefix `name/`."""
     return name + b"/", name + b"0"
 
 

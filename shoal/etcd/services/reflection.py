@@ -72,7 +72,7 @@ class Reflection:
         return {"file_descriptor_response": pb.FileDescriptorResponse(file_descriptor_proto=files)}
 
     def _file_of(self, symbol: str) -> str:
-        """Return the name of the file that defines a service, a message, or a member of either."""
+        """Return the name of the file that defines a service, method, message or field."""
         while symbol and symbol not in self._symbols:
             symbol = symbol.rpartition(".")[0]
         return self._symbols.get(symbol, "")
@@ -101,7 +101,7 @@ class Reflection:
         )
 
     def _file(self, package: str, described: Any) -> FileDescriptorProto:
-        """Return the file descriptor of `package`, and register the file `described`.
+        """Register the `.proto` file `described`; return the protobuf descriptor of `package`.
 
         If `package` has no file yet, create a file that only imports `described`.
         """

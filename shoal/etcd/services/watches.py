@@ -33,7 +33,7 @@ class Watching:
         self._wakeups: dict[WatchStream, asyncio.Event] = {}
 
     def changed(self) -> None:
-        """Wake only the streams that have events to report."""
+        """After a change of the replica, wake the watch streams that have events to send."""
         for stream in self._backend.etcd.watched():
             if (wakeup := self._wakeups.get(stream)) is not None:
                 wakeup.set()
@@ -54,7 +54,10 @@ class Watching:
     async def following(
         self, request: WatchCreateRequest
     ) -> AsyncIterator[Callable[[], Awaitable[WatchResponse]]]:
-        """Watch keys for the server itself; yield a function that returns the next response."""
+        """Open a watch for the server's internal use during the `with` block.
+
+        Yield a function that returns the watch's next response.
+        """
         stream, wakeup = self._backend.etcd.watch(), asyncio.Event()
 
         async def next_response() -> WatchResponse:

@@ -1,9 +1,10 @@
 """JSON Web Tokens, for `--auth-token jwt`.
 
-A token has etcd's claims `username`, `revision` and `exp`. etcd rejects a token after any change to
-users or roles. This server adds the claim `credential`, which is derived from the password hash. A
-token therefore stays valid until its user's password changes. A token without `credential` is
-rejected after any change to users or roles, as in etcd.
+A token has etcd's claims `username`, `revision` and `exp`. Upstream etcd rejects a token after any
+change to users or roles. This server instead checks an additional claim, `credential`, which is
+derived from the password hash. A token therefore stays valid until it expires or its user's
+password changes. A token without `credential` is rejected after any change to users or roles, as in
+etcd.
 
 Source: etcd server/auth/jwt.go.
 """

@@ -87,7 +87,7 @@ class BoltWriter:
 
 
 class BucketWriter:
-    """Writes the leaves of one bucket as they fill, and then the branches above them."""
+    """Writes one bucket: each leaf page as soon as it is full, and the branch pages at the end."""
 
     def __init__(self, writer: BoltWriter, name: bytes, flags: int = 0) -> None:
         self._writer = writer
@@ -130,7 +130,10 @@ class BucketWriter:
         self._pages.append((rows[0][0] if rows else b"", page))
 
     def _write_branches(self, pages: list[tuple[bytes, int]]) -> list[tuple[bytes, int]]:
-        """Write one level of branches above some pages."""
+        """Write the branch pages that point to `pages`.
+
+        Return the first key and the page number of each branch page.
+        """
         longest = max(len(key) for key, _ in pages)
         width = max(2, (PAGE_SIZE - PAGE.size) // (BRANCH_ELEMENT.size + longest))
         written = []

@@ -90,7 +90,7 @@ def _store(reader: BoltReader) -> Store:
 
 
 def _changes(reader: BoltReader, sessions: set[str]) -> Iterator[tuple[Any, ...]]:
-    """Yield the rows of all changes, as `kvstore.snapshots.export` describes them."""
+    """Yield one row for each change, in the format that `kvstore.snapshots.export` describes."""
     # For each key: the sequence number of the last change, and whether it was a deletion.
     last: dict[str, tuple[int, bool]] = {}
     sequence = 0

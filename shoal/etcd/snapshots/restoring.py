@@ -57,7 +57,8 @@ def prepare(snapshot: Path, directory: Path, *, bump_revision: int = 0) -> str:
     Args:
         snapshot: A snapshot of etcd or of `shoal etcd`.
         directory: The new data directory.
-        bump_revision: Added to the revision; all earlier revisions are then marked as compacted.
+        bump_revision: A number to add to the snapshot's revision. If it is not 0, all revisions
+            before the resulting revision are marked as compacted.
 
     Raises:
         NotASnapshot: The file is damaged, or is not a snapshot.
@@ -98,7 +99,7 @@ def read_prepared(directory: Path) -> bytes:
 
 
 async def restore(backend: Backend, directory: Path, report: Callable[[str], None]) -> None:
-    """If a staging file exists, wait until the cluster has its state, then delete the file."""
+    """If a staging file exists, wait until the cluster has imported the file, then delete it."""
     file = directory / NAME
     if not file.exists():
         return
@@ -123,7 +124,7 @@ def _is_new(backend: Backend) -> bool:
 
 
 async def _import(backend: Backend, exported: bytes) -> None:
-    """Replicate the state to all servers; after a leader change, the new leader starts again."""
+    """Replicate the state to all servers; a new leader restarts an unfinished import."""
     try:
         for part in parts(exported):
             await backend.change("Import", encoded(part), Caller({}, is_server=True))

@@ -69,7 +69,7 @@ def write_database(state: State, file: BinaryIO) -> Iterator[None]:
 
 
 def _rows(view: View) -> Iterator[list[_Row]]:
-    """Yield every entry of the retained history, at the revision that created it."""
+    """Yield batches of rows, with one row for each version of a key in the uncompacted history."""
     first = view.header["floor_sequence"]
     assert isinstance(first, int)
     sequence = first

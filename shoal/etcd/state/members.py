@@ -1,7 +1,6 @@
 """Membership changes by operators, and alarms; both are replicated through the log.
 
-This module does not track which servers exist or which attributes they announce; gossip and Raft
-do.
+Gossip and Raft, not this module, determine which servers exist and which attributes they announce.
 """
 
 from __future__ import annotations
@@ -26,7 +25,9 @@ _VALIDATE, _ENABLE, _CANCEL = range(3)
 
 
 def announced(state: State, raft_id: str, urls: Iterable[str]) -> int | None:
-    """Return the member ID reserved for these peer URLs, if the server has not claimed it.
+    """Return the member ID that is reserved for one of the peer URLs `urls`.
+
+    Return None if no ID is reserved, or if the server `raft_id` has already claimed the ID.
 
     A learner gets the same member ID again after it has lost its disk.
     """

@@ -84,7 +84,10 @@ class EtcdReplica(FrontendReplica):
             return encode_error(EtcdError(Code.INTERNAL, words))
 
     def snapshot_pieces(self) -> Iterator[bytes]:
-        """Return the current state in pieces; entries may be applied meanwhile."""
+        """Return a snapshot of the current state in chunks.
+
+        The caller may apply log entries while it iterates over the chunks.
+        """
         head = self.state.export()
         return chain((len(head).to_bytes(_LENGTH, "big") + head,), super().snapshot_pieces())
 

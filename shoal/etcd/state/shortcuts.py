@@ -54,7 +54,10 @@ def read(state: State, message: Any) -> bytes | None:
 
 
 def put(state: State, message: Any, now: int) -> bool:
-    """Write a key if the request has no other options; return whether it was written."""
+    """Execute a put that has only a key and a value; return False for any other put.
+
+    A put that is larger than `SIZE_MAX` is not executed either.
+    """
     if message.lease or not _is_plain(message) or message.ByteSize() > SIZE_MAX:
         return False
     _write(state, message, now)
@@ -113,6 +116,9 @@ def _compared(state: State, compare: Any) -> bool | None:
 
 
 def _response(kind: bytes, revision: int, body: bytes) -> bytes:
-    """Return the response to the executed operation; its header has only the revision."""
+    """Return the response to the operation that a transaction executed.
+
+    The response header contains only the revision.
+    """
     header = field(_HEADER, b"\x18" + varint(revision))
     return field(_RESPONSES, field(kind, header + body))

@@ -50,11 +50,12 @@ class State:
         removed: The member IDs of servers that must not rejoin.
         alarms: The active alarms, each as a member ID and an alarm type.
         downgrade: The downgrade target version; "" for none.
-        incoming: The parts received so far of a snapshot that is being restored.
+        incoming: While a snapshot is being imported, the parts of the snapshot that have arrived so
+            far.
         records: A cache of recently read keys, encoded for clients.
         usage: The size of the database.
-        checksum: The last revision for which a leader published a checksum, and that
-            checksum. Snapshots do not contain it.
+        checksum: A pair of the last revision for which a leader published a checksum, and that
+            checksum. Snapshots do not contain this attribute.
     """
 
     def __init__(self) -> None:

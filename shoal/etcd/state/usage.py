@@ -55,7 +55,8 @@ class Usage:
     def update(self) -> None:
         """Add the store's new changes to the totals.
 
-        Call this method before a compaction. Otherwise the next call may have to recount all keys.
+        Call this method before a compaction. Otherwise the compaction may discard uncounted
+        changes, and the next call must then recount all keys.
         """
         store, totals = self._etcd.store, self._superseded
         history = store.state.tree.history

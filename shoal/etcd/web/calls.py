@@ -133,7 +133,7 @@ class Call:
     # --- for the connection
 
     def received(self, data: bytes) -> None:
-        """Process a part of the client's messages.
+        """Process the next bytes of the request body, which contains the client's messages.
 
         Raises:
             EtcdError: A message is too large, or compressed.
@@ -167,7 +167,7 @@ class Call:
 
     @property
     def is_complete(self) -> bool:
-        """Whether a unary method has its whole request and can start."""
+        """Whether the whole request of a unary call has arrived, so that the method can start."""
         return bool(self._messages)
 
     def run(self) -> None:

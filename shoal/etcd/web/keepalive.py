@@ -1,4 +1,4 @@
-"""gRPC's keepalive: pings that detect vanished clients, and a limit on the pings of clients.
+"""gRPC keepalive: the server pings clients to detect dead connections, and limits client pings.
 
 Source: gRPC proposals A8 (client-side keepalive) and A9 (server-side connection management).
 """
@@ -21,7 +21,7 @@ class KeepaliveMonitor:
     """The keepalive state of one connection.
 
     Args:
-        settings: The intervals.
+        settings: The keepalive intervals and timeout.
         ping: Sends a ping.
         abort: Closes the connection.
     """

@@ -16,7 +16,7 @@ _VERSIONS: Final = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.T
 def tls_context(settings: Settings) -> ssl.SSLContext:
     """Return the TLS context for the client port; it reloads changed certificate files.
 
-    With a `trusted_ca_file`, clients need a certificate.
+    If `trusted_ca_file` is set, clients must present a certificate.
 
     Raises:
         CannotStart: A file can't be used; the message names its flag.

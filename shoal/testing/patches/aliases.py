@@ -62,7 +62,7 @@ _found: WeakKeyDictionary[ModuleType, _Places] = WeakKeyDictionary()
 
 
 def _defaults(module: ModuleType, fakes: Mapping[int, object]) -> _Places:
-    """Return a module's functions that have a patched object as a default argument.
+    """Return a module's functions in which a parameter's default value is a patched object.
 
     An example is `def __init__(self, timer=time)`.
     """

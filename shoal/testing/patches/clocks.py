@@ -28,7 +28,10 @@ LOOKS: Final = 1000
 
 @contextmanager
 def wall_clock() -> Iterator[None]:
-    """Make the wall clock return each simulated host's time; other threads get the real time."""
+    """Make the wall clock return the simulated time of the calling code's host.
+
+    Threads outside the simulation still get the real time.
+    """
     with time_machine.travel(EPOCH, tick=False) as traveller:
         traveller.time_ns = _time_ns  # type: ignore[method-assign]
         yield

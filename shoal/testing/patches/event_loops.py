@@ -63,7 +63,7 @@ async def _run_task(work: Awaitable[_T], tasks: Tasks, context: Context) -> _T:
 
 
 async def _cancel(tasks: Tasks) -> None:
-    """Cancel the remaining tasks, and wait for them."""
+    """Cancel the unfinished tasks in `tasks`, and wait until they have ended."""
     if left := [task for task in tasks if task.cancel()]:
         await asyncio.wait(left)
 
@@ -149,7 +149,7 @@ class LoopLocals:
         self._running: Process | None = None
 
     def enter(self, process: Process) -> None:
-        """Switch to the state of another process."""
+        """Save the previous process's AnyIO state, and activate the state of `process`."""
         known = getattr(sys.modules.get("anyio.lowlevel"), "_run_vars", None)
         if known is not None:
             if self._running is not None:

@@ -64,7 +64,7 @@ def deliver(host: Host, number: int) -> bool:
 async def _handle(
     process: Process, number: int, callback: Callable[[], object], *, in_thread: bool
 ) -> None:
-    """Run a signal handler; an exception from it is raised in the main thread."""
+    """Run a signal handler, and re-raise any exception of the handler in the main thread."""
     try:
         await SimulatedThread(callback).run() if in_thread else callback()
     except (Exception, SystemExit, KeyboardInterrupt) as error:  # noqa: BLE001
@@ -81,7 +81,7 @@ def _raise(number: int = signal.SIGINT) -> None:
 
 
 def _kill(process: int, number: int) -> None:
-    """Send a signal to the running process, which is the only process on its host."""
+    """Simulate `os.kill`. A simulated process can send a signal only to itself."""
     if process not in (0, -1, os.getpid()):
         raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
     if number:
@@ -100,7 +100,10 @@ def _set_handler(number: int, handler: Any) -> Any:
 
 
 class _SignalWait(asyncio.Future[int]):
-    """The future of a thread in `signal.sigwait`, which also receives unhandled signals."""
+    """The future on which a thread in `signal.sigwait` waits.
+
+    This future receives a signal even if the process has no handler for that signal.
+    """
 
     signals = True
 

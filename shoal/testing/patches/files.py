@@ -42,7 +42,8 @@ class _Descriptor:
 
     Attributes:
         process: The owner.
-        status: Identifies the file, because the descriptor may be closed and reused unnoticed.
+        status: The `stat` result that identifies the file. The descriptor's number is not enough,
+            because the program may close and reuse the number without the simulator noticing.
         file: The file object that owns the descriptor, if there is one.
     """
 
@@ -71,7 +72,7 @@ def _host() -> Host:
 
 
 def _is_killed() -> bool:
-    """Return whether the running process was killed.
+    """Return whether the calling code belongs to a simulated process that was killed.
 
     A killed process's reads go directly to the real file system, because reads have no side
     effects. Tools such as coverage read source files from any call stack, including the stack that
@@ -82,7 +83,7 @@ def _is_killed() -> bool:
 
 
 def _locate(path: Any, *, listing: bool = False) -> Path | None:
-    """Return the absolute path if it lies on the running host's disk."""
+    """Return `path` as an absolute path if it is on the current host's disk, otherwise None."""
     if not isinstance(path, str | bytes | os.PathLike):
         return None
     return _host().disk.locate(os.fsdecode(path), listing=listing)
@@ -199,7 +200,11 @@ def enter_directory(process: Process) -> None:
 
 
 def _reading(name: str, *, listing: bool = False) -> Change:
-    """Return a patch for `os.<name>` that first copies the path from the test's directory."""
+    """Return a patch for `os.<name>`, a function that reads a path.
+
+    Before calling the original, the patch copies the requested file from the test's working
+    directory to the host's disk, if the host has not used that path yet.
+    """
     original = getattr(os, name)
 
     def read(path: Any = ".", *args: Any, **options: Any) -> Any:
@@ -211,7 +216,7 @@ def _reading(name: str, *, listing: bool = False) -> Change:
 
 
 class _Connection(sqlite3.Connection):
-    """A connection that supports weak references."""
+    """An SQLite connection that supports weak references."""
 
 
 def _connect(database: Any, *args: Any, **options: Any) -> Any:

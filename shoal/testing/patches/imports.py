@@ -188,7 +188,10 @@ class Modules:
         return None if known is None else copy_of(known.__spec__)
 
     def place(self, function: object) -> tuple[str, str] | None:
-        """Return the program module that exposes a function, and the function's name there."""
+        """Return the name of the program module that exposes `function`, and the function's name.
+
+        Return None if no module of the program exposes the function.
+        """
         known = self._test.modules
         name = getattr(function, "__qualname__", "")
         home = known.get(getattr(function, "__module__", ""))
@@ -202,12 +205,15 @@ class Modules:
         return None
 
     def share(self) -> None:
-        """Give the running process the test's modules, for a program defined in the test."""
+        """Make the running process use the test's modules instead of separate copies.
+
+        This is needed if the program is defined in the test.
+        """
         self._running.modules.update(self._test.modules)
         self.enter(self._running)
 
     def rename(self) -> None:
-        """Point the globals of the test's module at the running process's copies.
+        """Rebind the test module's globals to the running process's copies of the same objects.
 
         Otherwise the process could not catch the exceptions that the test's functions raise.
         """

@@ -1,4 +1,7 @@
-"""Detects what a test has patched in the program's modules, so that each copy can be patched."""
+"""Detects the patches, such as mocks, that a test has applied to the program's modules.
+
+The simulator applies the same patches to each process's copy of those modules.
+"""
 
 from __future__ import annotations
 
@@ -60,7 +63,7 @@ def _note(module: ModuleType, name: str, value: object) -> None:
 
 
 def watch(modules: Iterable[ModuleType]) -> None:
-    """Start recording what is patched in some modules."""
+    """Start recording the patches that a test applies to `modules`."""
     for module in modules:
         if type(module) is ModuleType:
             _seen[module] = _Seen(module)
@@ -86,9 +89,10 @@ def _inside(value: object, module: ModuleType) -> Mapping[str, object] | None:
 
 
 def patches(module: ModuleType, test_module: str) -> Iterator[tuple[str, str, Any]]:
-    """Yield each patch of a module as the owner's name, the attribute and the value.
+    """Yield a tuple (owner, attribute name, new value) for each patch in `module`.
 
-    The owner is a class or object in the module, or "" for a global of the module itself.
+    The owner is the name of the patched class or object, or "" if a global of the module was
+    patched.
     """
     seen = _seen.get(module)
     if seen is None:

@@ -39,7 +39,7 @@ _METHODS: Final = {
 
 
 def guards(modules: Iterable[str]) -> Iterator[Change]:
-    """Return the guards for the libraries among the given imported modules."""
+    """Yield patches that make the socket-opening methods in `modules` raise `CannotSimulate`."""
     for module in filter(_METHODS.__contains__, modules):
         what, methods = _METHODS[module]
         for method in methods:

@@ -43,7 +43,7 @@ _REUSE_PORT: Final = (socket.SOL_SOCKET, getattr(socket, "SO_REUSEPORT", None))
 
 
 def _part() -> Part | None:
-    """Return the process `Part` that owns the running code, even in an empty context."""
+    """Return the `Part` that owns the calling code, even in an empty `contextvars` context."""
     if Running.world is None:
         return None
     return HERE.get(Running.world.loop.running_part())
@@ -308,7 +308,7 @@ class SimulatedSocket(socket.socket):
         return int(self._sendfile_use_send(file, offset, count))  # type: ignore[attr-defined]
 
     def recvfrom(self, size: int, flags: int = 0, /) -> tuple[bytes, Any]:
-        """Return at most `size` bytes and their source."""
+        """Receive at most `size` bytes; return the bytes and the sender's address."""
         peek = bool(flags & socket.MSG_PEEK)
         data, source = self._retry(READ, lambda: self._open.receive(size, peek=peek), flags)
         return data, source and self._format(source)
@@ -323,7 +323,7 @@ class SimulatedSocket(socket.socket):
         return data
 
     def recvfrom_into(self, buffer: Any, nbytes: int = 0, flags: int = 0) -> tuple[int, Any]:
-        """Receive into a buffer; return the number of bytes and their source."""
+        """Receive into a buffer; return the number of bytes and the sender's address."""
         view = memoryview(buffer).cast("B")
         data, source = self.recvfrom(nbytes or len(view), flags)
         view[: len(data)] = data

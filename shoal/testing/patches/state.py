@@ -40,7 +40,8 @@ def replacing(
 ) -> Change:
     """Return a patch that calls `fake` if `when()` is true, and the original function otherwise.
 
-    Like a built-in function, the replacement does not become a method when a class stores it.
+    Like a built-in function, the replacement is not bound to `self` if it is assigned to a class
+    attribute.
     """
     original = getattr(owner, name)
 

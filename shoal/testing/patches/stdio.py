@@ -113,7 +113,9 @@ def printer(listener: Listener) -> Callable[..., None]:
 
 
 class Logs:
-    """The loggers and handlers of each process; the test's handlers also get all records.
+    """Gives each simulated process separate loggers and handlers.
+
+    The test's root handlers also receive the log records of every process.
 
     Args:
         test: The test's process, which owns the existing loggers and handlers.
@@ -151,7 +153,7 @@ class Logs:
 
 @contextmanager
 def shared_loggers() -> Iterator[None]:
-    """Make the loggers that the body creates outlive the running process."""
+    """Register loggers that the `with` block creates with the test, not the running process."""
     manager = logging.root.manager
     own = manager.loggerDict
     manager.loggerDict = own if Logs.shared is None else Logs.shared

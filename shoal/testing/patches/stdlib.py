@@ -87,7 +87,7 @@ class _Patches:
         return removed[::-1]
 
     def load(self, spec: ModuleSpec) -> Any:
-        """Import a module. Only a module of the program is imported with the patches active."""
+        """Import a module, with the patches removed unless the module belongs to the program."""
         if not is_simulated() or imports.is_program_spec(spec):
             return _LOAD(spec)
         had_uvloop, state = "uvloop" in sys.modules, random.getstate()
@@ -117,7 +117,7 @@ def _swap(owner: Any, name: str, value: object) -> object:
 
 @contextmanager
 def simulated(world: World, rng: Random, listener: Listener) -> Iterator[None]:
-    """Replace the programs' view of the operating system.
+    """Replace the standard library's operating system functions during the `with` block.
 
     Args:
         world: The simulation.
@@ -184,7 +184,10 @@ _REAL_SEED: Final = Random.seed
 
 
 class _Mailboxes:
-    """One mailbox for each `Part`, so that a paused process does not block other processes."""
+    """Gives each `Part` a separate mailbox for the results that other threads send to it.
+
+    A paused process therefore does not delay the results of other processes.
+    """
 
     @property
     def mailbox(self) -> Mailbox | None:

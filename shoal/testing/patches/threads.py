@@ -166,7 +166,7 @@ def _is_alive(thread: threading.Thread) -> bool:
 
 
 async def join_threads(process: Process) -> None:
-    """Wait for a program's threads, as Python does before it exits; then stop the daemons."""
+    """Wait for a program's threads, as Python does before it exits; then stop daemon threads."""
     for thread in process.threads:
         if (work := pools._threads_queues.get(thread)) is not None:  # noqa: SLF001
             work.put(None)
@@ -191,7 +191,10 @@ LOCKS: Final = (type(_thread.allocate_lock()), type(threading.RLock()))
 
 
 def locks(owner: Any, name: str, value: object) -> Iterator[tuple[Any, str, object]]:
-    """Return the patches that replace a module's lock, or the locks of one of its classes."""
+    """Yield patches that replace real locks in the module global `name` with simulated locks.
+
+    The global's `value` may be a lock, or a class whose attributes include locks.
+    """
     if type(value) in LOCKS:
         yield owner, name, _substitute(value)
     elif issubclass(type(value), type) and value.__module__ == getattr(owner, "__name__", None):

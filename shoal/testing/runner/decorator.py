@@ -85,7 +85,7 @@ def faults(
         test: The function, if the decorator is used without parentheses.
         servers: The number of hosts. They are called n1, n2 and so on.
         seeds: The number of seeds, or the seeds themselves. `SHOAL_SEEDS` overrides this.
-        picture: The path of an HTML replay that is written if the test fails.
+        picture: The path of the HTML page to write if the test fails; the page replays the failure.
         without: The kinds of faults to leave out, such as `["disk"]`.
         check_determinism: Run each seed twice, and fail at the first event that differs.
             `SHOAL_CHECK_DETERMINISM=1` enables this for all tests.
@@ -120,7 +120,10 @@ def faults(
 
 
 def _repeated_seed() -> tuple[int, list[int] | None] | None:
-    """Return the seed in `SHOAL_SEED`, and the numbers of the faults to keep, if any are given."""
+    """Parse `SHOAL_SEED` into a seed and the indexes of the planned faults to inject.
+
+    The indexes are None if the variable contains only a seed. Return None if the variable is unset.
+    """
     text = os.environ.get(SEED, "").strip()
     if not text:
         return None
@@ -168,9 +171,9 @@ def play(
         test: The test.
         seed: The seed for all random choices.
         names: The names of the hosts.
-        kept: The numbers of the faults to inject; None for all.
-        picture: The path of the replay to write if the test fails, and the virtual time around
-            which the replay is recorded.
+        kept: The indexes of the planned faults to inject; None injects all planned faults.
+        picture: A pair of a path and a virtual time. If the test fails, an HTML page that replays
+            the seconds around that time is written to the path.
         planned: The faults to inject instead of the faults that the seed generates.
         without: The kinds of faults to leave out.
 
@@ -235,7 +238,7 @@ class _Runner:
         names: The names of the hosts.
         without: The kinds of faults to leave out.
         twice: Whether to run each seed twice and compare the traces.
-        picture: The path of the replay of a failure.
+        picture: The path of the HTML page to write when a seed fails; the page replays the failure.
         command: The command that runs only this test.
     """
 
@@ -295,7 +298,10 @@ class _Runner:
             return failed.cluster
 
     def _shrink(self, seed: int, failed: Failed, numbers: list[int]) -> tuple[Failed, list[int]]:
-        """Return a failure of the same type with fewer faults, and the numbers of those faults."""
+        """Rerun `seed` with fewer and fewer faults while it fails with the same type of error.
+
+        Return the failure with the fewest faults that was found, and the indexes of those faults.
+        """
         until, seen = time.process_time() + SHRINK_TIME, moment(failed.cluster)
         early = [number for number in numbers if failed.cluster.faults[number].at <= seen]
         if len(early) < len(numbers) and (again := self._fails(seed, failed, early)):
@@ -316,7 +322,7 @@ class _Runner:
         return failed, numbers
 
     def _fails(self, seed: int, failed: Failed, numbers: Sequence[int]) -> Failed | None:
-        """Run `seed` with only the faults `numbers`.
+        """Run `seed`, injecting only the planned faults whose indexes are in `numbers`.
 
         Return the failure if its error has the same type as the error of `failed`, otherwise None.
         """

@@ -33,7 +33,8 @@ class FixtureSnapshot:
     The objects are restored in place, because other code may refer to them.
 
     Args:
-        things: The objects from which the search starts.
+        things: The root objects. The snapshot includes the objects that are reachable from these
+            roots.
     """
 
     def __init__(self, things: Iterable[object]) -> None:
@@ -75,7 +76,7 @@ class FixtureSnapshot:
 
 
 def _parts(thing: Any) -> Iterable[object]:
-    """Return the parts of an immutable object."""
+    """Return the objects that a tuple, frozenset, partial, method or function refers to."""
     if isinstance(thing, tuple | frozenset):
         return thing
     if isinstance(thing, partial):

@@ -32,11 +32,12 @@ _VARIABLE: Final = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 
 
 def formed(test: Test, run: Callable[[Test, str], None]) -> Callable[..., None]:
-    """Return the function that a runner calls for a test.
+    """Wrap `test` in a synchronous function that pytest or unittest can call.
 
     Args:
-        test: The test as it is written.
-        run: Called with a test that takes only the cluster, and the command that repeats it.
+        test: The user's undecorated test function.
+        run: Runs the seeds. Its arguments are the test, with all parameters except the cluster
+            already bound, and the shell command that reruns the test.
 
     Raises:
         TypeError: The test has no parameter for the cluster, or `@given` is below `@faults`.
@@ -126,7 +127,7 @@ def _command(test: Test, args: tuple[Any, ...]) -> str:
 
 
 def _found(name: str, near: Path) -> Path:
-    """Find a file whose path is relative to pytest's root directory."""
+    """Find the file `name`, which is relative to pytest's root; return `near` if none is found."""
     here = Path.cwd()
     for folder in (here, *here.parents, *near.parents):
         if (file := folder / name).is_file():

@@ -1,7 +1,7 @@
-"""Runs seeds in parallel, with one share of the seeds for each core.
+"""Runs seeds in parallel, by dividing them into one batch for each CPU core.
 
-This process runs one share. Forked processes run the other shares, because a test cannot be
-pickled.
+The calling process runs one batch, and child processes run the other batches. The children are
+forked, because a test cannot be pickled.
 """
 
 from __future__ import annotations
@@ -35,11 +35,12 @@ def check_all(
         check: Runs a seed in this process. If the seed fails, `check` raises an error with a
             report.
         seeds: The seeds.
-        look: Runs a seed in a fork. If `look` raises, `check` repeats that seed.
+        look: Runs a seed in a child process. If `look` raises, this process reruns that seed with
+            `check`.
 
     Raises:
-        AssertionError: A seed fails in a fork but not in this process.
-        ChildProcessError: A fork was killed.
+        AssertionError: A seed fails in a child process but not in this process.
+        ChildProcessError: A child process was killed.
     """
     count = _processes(len(seeds))
     forks = [_fork(look, seeds[number::count]) for number in range(1, count)]
@@ -79,7 +80,10 @@ def _processes(seeds: int) -> int:
 
 
 def _fork(look: Callable[[int], object], seeds: Sequence[int]) -> tuple[int, int]:
-    """Start a fork; return its ID and a pipe that delivers its results or its failing seed."""
+    """Fork a child process that runs `seeds`; return its PID and the read end of a pipe.
+
+    The child writes either the list of results or the first failing seed to the pipe.
+    """
     reading, writing = os.pipe()
     process = os.fork()
     if process:
@@ -101,7 +105,7 @@ def _fork(look: Callable[[int], object], seeds: Sequence[int]) -> tuple[int, int
 
 
 def _collect(pending: list[int], results: list[_T], timeout: float | None) -> list[int]:
-    """Add the results of the forks that have finished, and return the seeds that failed there."""
+    """Add the results of finished child processes to `results`; return their failed seeds."""
     failed = []
     for pipe in cast("list[int]", wait(pending, timeout)):
         pending.remove(pipe)

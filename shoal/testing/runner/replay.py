@@ -39,7 +39,7 @@ _STATES: Final = {
 
 @contextmanager
 def recording(world: World, path: str | PathLike[str], at: float) -> Iterator[None]:
-    """If the body fails, write a page that replays the seconds around the virtual time `at`."""
+    """If the block fails, write an HTML page that replays the seconds around virtual time `at`."""
     network = world.network
     records: deque[Record] = deque(maxlen=RECORDS_MAX)
 
@@ -75,7 +75,7 @@ def recording(world: World, path: str | PathLike[str], at: float) -> Iterator[No
 
 
 def _records(event: Event) -> Iterator[Record]:
-    """Return the records of the page for an event of the trace."""
+    """Convert a trace event to the records that the HTML replay displays."""
     node, text = ("", f"{FAULT} {event.text}") if event.host == FAULT else (event.host, event.text)
     if event.kind in _STATES:
         yield {"time": event.at, "node": node, "kind": _STATES[event.kind]}
@@ -88,5 +88,5 @@ def _message(method: str, args: tuple[Any, ...]) -> Record:
 
 
 def _named(value: Any) -> Any:
-    """Return a string with host names instead of server IDs."""
+    """Shorten the server IDs in a string to host names; return any other value unchanged."""
     return re.sub(r"\.[0-9a-f]{12}\b", "", value) if isinstance(value, str) else value

@@ -68,7 +68,10 @@ def _format(event: Event) -> str:
 
 
 def mark(trace: Trace, error: BaseException) -> None:
-    """Mark the output lines that contain a rare word of a failed assertion's message.
+    """Mark the output lines that are likely to explain a failed assertion.
+
+    The lines are selected by a word of the assertion's message that occurs in at most `RARE` output
+    lines.
 
     Do nothing if a check has already marked lines.
     """
@@ -145,7 +148,10 @@ def _calls_before(trace: Trace, event: Event) -> list[Event]:
 
 
 def _calls_about(trace: Trace, marked: list[Event]) -> list[Event]:
-    """Return the store calls whose arguments contain a rare word of the marked lines."""
+    """Return the store calls whose arguments share a word with the marked output lines.
+
+    Words that occur in more than `RARE` calls are ignored.
+    """
     words = {word for event in marked if event.kind in _OUTPUT for word in _words(event.detail)}
     found: dict[str, list[Event]] = {word: [] for word in sorted(words)}
     for event in trace.of(Kind.CALL) if words else ():

@@ -59,7 +59,7 @@ _SHORT.maxstring = _SHORT.maxother = 60
 
 @define
 class Call:
-    """A call of the program.
+    """One call that the program makes to a method of Shoal.
 
     Attributes:
         name: The method.
@@ -152,7 +152,10 @@ def source_line() -> str:
 
 
 def record_origin(work: Coroutine[Any, Any, Any], context: Context) -> None:
-    """Record the program's call in a new task's context, because the task's stack omits it."""
+    """Store in a new task's context which call and source line of the program created the task.
+
+    The task's own stack does not contain the program's frames.
+    """
     code = getattr(work, "cr_code", None)
     if code is None or not code.co_filename.startswith(_SHOAL):
         return

@@ -19,7 +19,10 @@ class SimulatedDialer(Dialer):
         self._host = current()
 
     def limit(self, timeout: float) -> float:
-        """Return `timeout`, capped at `PATIENCE` for a program so that faults can outlast it."""
+        """Return `timeout`, limited to `PATIENCE` seconds unless the caller is the test itself.
+
+        The limit lets faults last long enough to make a program's requests time out.
+        """
         return timeout if self._host.process.is_test else min(timeout, PATIENCE)
 
     def open(self, address: Address) -> Channel:

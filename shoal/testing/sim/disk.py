@@ -33,7 +33,8 @@ class _File:
         path: The last known path.
         durable: The content at the last `fsync`.
         is_truncated: Whether the file was truncated since the last `fsync`.
-        entry: The directory listing and the name under which the file was last made durable.
+        entry: The file's last durable directory entry, as a pair of the directory's listing and the
+            file's name.
     """
 
     link: Path
@@ -69,7 +70,7 @@ class Disk:
         root.mkdir()
 
     def locate(self, path: str, *, listing: bool = False) -> Path | None:
-        """Return the absolute path if `path` lies on this disk, otherwise None.
+        """Return `path` as an absolute path if it is on this disk, otherwise None.
 
         On first use, a file with the same relative path is copied from the test's working
         directory.
@@ -107,7 +108,8 @@ class Disk:
 
         Args:
             path: The file; it is ignored if it does not exist.
-            is_durable: Whether an untracked file existed before, so that its content is durable.
+            is_durable: Whether the file existed before it was opened. If so, and the file is not
+                tracked yet, its current content is treated as durable.
             truncates: Whether opening the file empties it.
         """
         with outside():
@@ -193,9 +195,10 @@ class Disk:
     # --- faults
 
     def cut_power(self, rng: Random) -> list[str]:
-        """Discard all unsynced changes, and return a description of each loss.
+        """Discard unsynced changes, and return a description of each loss.
 
-        In half of the power cuts, the renames and a prefix of each file's unsynced data survive.
+        With a probability of 0.5 the loss is only partial: unsynced renames survive, and so does a
+        prefix of each file's unsynced data.
         """
         if not self._files:
             return []
@@ -253,7 +256,10 @@ def _torn(file: _File, rng: Random) -> bytes:
 
 
 def _restore(path: Path, content: bytes | None, *, is_same: bool) -> str:
-    """Restore a path's content after a power cut, and describe any change."""
+    """Set the file at `path` to `content` after a power cut, or delete it if `content` is None.
+
+    Return a description of the change, or "" if the file is unchanged.
+    """
     before = path.read_bytes() if path.exists() else None
     if before == content:
         return ""

@@ -39,7 +39,7 @@ class EtcdCluster(ExternalStore):
 
     Attributes:
         etcd: The replicated state.
-        leader: The name of the last leader.
+        leader: The name of the most recently elected leader.
         exchanges: The calls and streams that are open.
     """
 
@@ -77,7 +77,10 @@ class EtcdCluster(ExternalStore):
                 exchange.fail(RpcError("UNAVAILABLE", _RESET))
 
     def share_fault(self, kind: str, at: float, host: str, seconds: float) -> None:
-        """Apply a host's fault to etcd members too, or reset the host's connections."""
+        """Apply a host's fault to the etcd members, as the base class does.
+
+        A "reset" fault also breaks the host's connections to etcd.
+        """
         super().share_fault(kind, at, host, seconds)
         for exchange in tuple(self.exchanges):
             if kind == "reset" and exchange.host.name == host:
@@ -151,7 +154,7 @@ class EtcdCluster(ExternalStore):
 
 
 class _Exchange:
-    """A call or a stream: messages travel in order in each direction."""
+    """One simulated gRPC call or stream, which delivers messages in order in each direction."""
 
     def __init__(self, channel: SimulatedChannel, receive: Callable[[Any], None]) -> None:
         self.channel, self.cluster = channel, channel.cluster

@@ -41,7 +41,8 @@ class Fault:
         kind: The name of the kind, such as "pause" or "power".
         host: The name of the affected host. Some kinds ignore it.
         seconds: The duration; for the kind "clock", the offset of the clock.
-        skip: For a fault that a program's action triggers, the number of such actions to skip.
+        skip: Applies only to faults that an action of the program triggers. The first `skip` such
+            actions are ignored, and the next action triggers the fault.
     """
 
     at: float
@@ -145,7 +146,10 @@ def _second_faults(
 def _lost_responses(
     rng: Random, names: Sequence[str], first: Sequence[Fault], end: float
 ) -> list[Fault]:
-    """Return faults that leave a write's outcome unknown; other faults seldom have that effect."""
+    """Return faults that drop the response to a write, so that the write's outcome is unknown.
+
+    The other kinds of faults seldom have that effect.
+    """
     faults = []
     for minute in range(int(CALM[0]), int(end), 60):
         lasts = rng.uniform(*KINDS["response"].seconds)
@@ -156,7 +160,10 @@ def _lost_responses(
 
 
 def _spares_disks(faults: Sequence[Fault], at: float, seconds: float) -> bool:
-    """Return whether a period is more than `CATCH_UP` seconds away from every disk loss."""
+    """Return whether a fault at `at` that lasts `seconds` is far enough from every disk loss.
+
+    More than `CATCH_UP` seconds must separate the fault from each "disk" fault in `faults`.
+    """
     return all(
         at + seconds + CATCH_UP < disk.at or at > disk.at + disk.seconds + CATCH_UP
         for disk in faults
@@ -198,7 +205,7 @@ def _disk(world: World, host: Host, seconds: float, start: Start) -> bool:
 
 
 def _twice(world: World, host: Host, seconds: float, start: Start) -> bool:
-    """Cut the power, then cut it again just after the process has restarted."""
+    """Cut the host's power twice, the second time just after its process has restarted."""
     down = seconds / 4
     up = min(10 ** host.rng.uniform(-2.5, 0.0), down)
     world.later(down + up, _power, world, host, seconds - down - up, start)
@@ -306,7 +313,7 @@ def _reset(world: World, host: Host, _: float, __: Start) -> bool:
 
 
 def _answer(world: World, _: Host, seconds: float, __: Start) -> bool:
-    """Arm a fault that isolates the next server to execute a write, before it responds."""
+    """Arrange for the next server that executes a write to be partitioned before it responds."""
 
     def lose(server: str) -> bool:
         world.on_write = lambda _: False
@@ -324,7 +331,7 @@ def _answer(world: World, _: Host, seconds: float, __: Start) -> bool:
 
 
 def _response(world: World, _: Host, seconds: float, __: Start) -> bool:
-    """Arm a fault that isolates the next program whose write is applied.
+    """Arrange for the next program whose write is applied to be partitioned from the servers.
 
     The program neither receives the response nor can retry the write.
     """
@@ -358,7 +365,8 @@ class FaultKind:
         text: The description in reports; a format string for the duration and `host`.
         inject: Injects the fault.
         seconds: The minimum and maximum duration.
-        point: If set, the fault waits for the next program that reaches this point.
+        point: A trigger point, such as `BEFORE`. If set, the fault is not injected at its start
+            time, but when a program next reaches that point.
     """
 
     text: str

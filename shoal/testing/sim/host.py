@@ -1,4 +1,4 @@
-"""A simulated host: its address, its clock, its disks, and the members of its process."""
+"""A simulated host, with its address, clock and disks, and the cluster members that it runs."""
 
 from __future__ import annotations
 
@@ -69,7 +69,10 @@ class Directory:
 
 
 class Writer:
-    """A simulated disk worker, which calls functions in order, each after one sync's delay."""
+    """A simulated disk thread, which calls the submitted functions in order.
+
+    Each call is delayed by the duration of one disk sync.
+    """
 
     def __init__(self, host: Host, directory: Directory) -> None:
         self._host = host
@@ -115,13 +118,15 @@ class Host:
     Attributes:
         address: The host's IP address.
         process: The process that is running, or that ran last.
-        clock: Seconds by which the host's `time.time()` is ahead.
+        clock: Seconds by which the host's `time.time()` is ahead of the simulation's time.
         disk: The program's own files.
         disk_delay: Additional seconds that each sync takes.
         directories: The state of Shoal's servers on this host, by their `directory` argument.
         is_off: Whether the host has no power.
-        members: The names of the process's members and nodes in the network.
-        thread: The context for inputs that reach Shoal's I/O thread from the network.
+        members: The names under which the process's members and nodes are registered in the
+            simulated network.
+        thread: The `contextvars` context in which Shoal's I/O thread handles input from the
+            network.
     """
 
     is_forked = False
@@ -257,16 +262,16 @@ class Host:
         return result
 
     def is_ambushed(self, point: str) -> bool:
-        """Return whether a fault is armed for `point` and this host's program can trigger it."""
+        """Return whether this host's program can trigger a fault that is pending at `point`."""
         process = self.process
         return point in self.world.ambushes and not (process.is_test or process.is_dead)
 
     def strike(self, point: str, where: str) -> None:
-        """Inject the fault that is armed for `point`."""
+        """Inject the fault that waits for a program to reach the trigger `point`."""
         self.world.ambushes.pop(point)(self, where)
 
     def strike_soon(self, point: str, where: str) -> None:
-        """Inject the fault that is armed for `point`, after the running callback has returned."""
+        """Inject the fault that is pending at `point`, after the current callback returns."""
         self.world.later(0.0, self.world.ambushes.pop(point), self, where)
 
     def wait(self, work: Coroutine[Any, Any, _T], *, until: float | None = None) -> _T:

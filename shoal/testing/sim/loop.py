@@ -104,7 +104,7 @@ class Loop(BaseSelectorEventLoop):
         rng: Decides the order of tasks that are ready at the same time.
 
     Attributes:
-        enter: Called with a process before its code runs, if another process ran last.
+        enter: Called on each switch between processes, with the process whose code is about to run.
         is_ending: Whether the test has ended and the remaining tasks are being cancelled.
     """
 
@@ -138,7 +138,7 @@ class Loop(BaseSelectorEventLoop):
     # --- scheduling
 
     def adopt(self, context: Context | None) -> Context:
-        """Return a context that belongs to a process.
+        """Return `context`, or a copy that is assigned to a process if `context` has no process.
 
         Servers such as uvicorn start each request in an empty context. That context is assigned to
         the process whose callback is running.
@@ -216,12 +216,12 @@ class Loop(BaseSelectorEventLoop):
         return task
 
     def wake(self, part: Part) -> None:
-        """Run the callbacks that were held back while a process was paused or blocked."""
+        """Run the callbacks that were deferred while `part` was paused or blocked."""
         self._ready.extend(part.waiting)
         part.waiting.clear()
 
     def delay(self, part: Part, seconds: float) -> None:
-        """Postpone all timers of one part of a process."""
+        """Postpone all timers that belong to `part` by `seconds`."""
         for at, (when, number, timer) in enumerate(self._timers):
             if timer._context.get(HERE) is part:  # type: ignore[attr-defined]  # noqa: SLF001
                 timer._when = when + seconds  # type: ignore[attr-defined]  # noqa: SLF001

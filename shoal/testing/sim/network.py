@@ -63,7 +63,7 @@ class Network(Cluster):
         return False
 
     def add_host(self, name: str) -> None:
-        """Register a host, so that its own sockets can be partitioned like members."""
+        """Register a host, so that partitions also affect the sockets that its program opens."""
         self._entered[name] = None
 
     def degrade(self) -> None:
@@ -79,7 +79,7 @@ class Network(Cluster):
         return self._duplication > 0.0 and self.rng.random() < self._duplication
 
     def listen(self, name: str, at: Address, make: Callable[[Address, float], Any]) -> Any:
-        """Start a state machine, and return it."""
+        """Create a state machine with `make`, attach it to the network at `at`, and return it."""
         self._maker = make
         self.add(name, address=at)
         return self.machines[name]
@@ -88,7 +88,7 @@ class Network(Cluster):
         return self._maker(birth.address, birth.now)
 
     def route(self, name: str, output: Any) -> None:
-        """Carry out an effect, or report an event."""
+        """Handle one output of the state machine `name`: execute an effect, or report an event."""
         if type(output) is SendMessage:
             self.send_raft(name, output)
         else:
@@ -120,7 +120,7 @@ class Network(Cluster):
             )
 
     def owner(self, member: str) -> str | None:
-        """Return the name that the simulation uses for a running member."""
+        """Return the simulation's name for `member`, or None if the member is not running."""
         name = self._labels.get(member)
         return name if name in self.machines else None
 

@@ -213,7 +213,7 @@ class SimulatedService(StoreServer):
             super().take(output)
 
     def servers_changed(self) -> None:
-        """Do nothing: there are no connections to keep."""
+        """Do nothing, because a simulated server has no connections to other servers."""
 
     async def close(self) -> None:
         """Stop the server immediately."""
@@ -294,7 +294,10 @@ class SimulatedNode(NodeCore, Simulated):
 
 
 async def _loses_watch() -> bool:
-    """Delay a watch until the end of a "watch" fault; return whether there was such a fault."""
+    """If a "watch" fault affects the calling process, wait until the fault ends and return True.
+
+    Otherwise return False immediately.
+    """
     host = current()
     world, until = host.world, host.process.watches_lost_until
     if world.network.now >= until:
@@ -310,7 +313,10 @@ class SimulatedRequests(StoreClient):
     """Sends a node's requests to other servers over the simulated network."""
 
     async def read(self, *arguments: Any, **options: Any) -> bytes:
-        """Send a read request, unless a "watch" fault turns the request into a lost watch."""
+        """Send a read request, and return the response.
+
+        During a "watch" fault, a watch request instead receives the error for compacted history.
+        """
         if options.get("kind") is RequestKind.WATCH and await _loses_watch():
             return NO_HISTORY.result
         return await super().read(*arguments, **options)

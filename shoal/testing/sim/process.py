@@ -23,7 +23,7 @@ class Process:
     Attributes:
         host: The name of the host.
         life: How many processes the host has started, including this one.
-        clock: Seconds by which `time.time()` is ahead on this host.
+        clock: Seconds by which `time.time()` on this host is ahead of the simulation's time.
         is_dead: Whether the process was killed or has failed, so that its code no longer runs.
         has_ended: Whether the program has returned, so that its code no longer runs.
         is_paused: Whether the process is suspended.
@@ -45,8 +45,9 @@ class Process:
         stops: One future for each thread in `loop.run_forever`.
         modules: The process's copies of the program's modules.
         names: The globals of the test's module that have a different value in this process.
-        watches_lost_until: Until this time, the process's watches fall behind and are then lost.
-        leave: Ends the process immediately with an exit code.
+        watches_lost_until: The end time of a "watch" fault. The process's watch requests stall
+            until that time, and then fail as if the history had been compacted.
+        leave: A function that takes an exit code and ends the process immediately.
     """
 
     def __init__(self, host: str, life: int, clock: float) -> None:
@@ -96,14 +97,14 @@ class Process:
 
 
 class Part:
-    """The application's side of a process, or Shoal's I/O thread in that process.
+    """One of the two parts of a simulated process: the application, or Shoal's I/O thread.
 
     Attributes:
         process: The process.
         busy_until: The time until which a blocking call occupies the event loop.
         waiting: Callbacks that are due but cannot run yet.
-        looked_at: The time of the last clock reading.
-        looks: The number of clock readings that returned that time.
+        looked_at: The virtual time at which this part last read the clock.
+        looks: The number of times that this part has read the clock at the time `looked_at`.
         mailbox: Receives results from other threads.
     """
 
@@ -137,7 +138,7 @@ def detached() -> Context:
 
 @contextmanager
 def outside() -> Iterator[None]:
-    """Run the body outside any simulated process, so that it uses the real operating system."""
+    """Run the `with` block outside any simulated process, on the real operating system."""
     token = HERE.set(None)
     try:
         yield

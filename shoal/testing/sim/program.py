@@ -120,7 +120,7 @@ def call(main: Callable[..., Any], given: Sequence[Any]) -> Any:
 
 
 def arguments(main: Callable[..., Any], host: Host) -> tuple[Any, ...]:
-    """Return the arguments of a program on a host, by the names of its parameters.
+    """Return the arguments for `main` on `host`, choosing each value by the parameter's name.
 
     Raises:
         TypeError: A parameter has a name that the simulator does not know.

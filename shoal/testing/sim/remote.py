@@ -52,10 +52,10 @@ class ExternalStore(ABC):
         return self._addresses.setdefault(address, self.names[len(self._addresses) % SERVERS])
 
     def share_fault(self, kind: str, at: float, host: str, seconds: float) -> None:
-        """Apply a host's fault to this store's servers as well, if the fault is selected.
+        """Apply about half of the hosts' faults to one of this store's servers as well.
 
         The fault's time determines whether a server is affected, and which server, so that replays
-        are deterministic.
+        are deterministic. A fault of the kind "all" always kills all of the servers.
         """
         del host
         number, is_spared = divmod(round(at * 1000), 2)
@@ -66,7 +66,7 @@ class ExternalStore(ABC):
             self.strike(_EFFECTS[kind], self.names[number % SERVERS], seconds)
 
     def strike(self, effect: str, name: str, seconds: float) -> None:
-        """Kill, pause or partition a server for some seconds."""
+        """Kill, pause or partition the server `name` for `seconds`, depending on `effect`."""
         world = self.world
         world.record(name, Kind.NOTE, f"{_NOTES[effect]} for {seconds:g} s")
         world.healed = max(world.healed, world.network.now + seconds)

@@ -86,7 +86,10 @@ class Sockets:
         return descriptor >= FIRST_DESCRIPTOR and descriptor not in self.open
 
     def resolve(self, name: str, asker: Any) -> str:
-        """Return the simulated IP address of `name`; a real host raises `CannotSimulate`."""
+        """Return the simulated IP address of the host `name`.
+
+        Raise `CannotSimulate` if `name` refers to a real host.
+        """
         name = name.lower().removesuffix(".")
         if name in ("", ANY, "::"):
             return ANY
@@ -137,7 +140,7 @@ class Sockets:
         return self.network.lag(source.name, to.name)
 
     def at(self, time: float, function: Callable[[], object]) -> None:
-        """Schedule an action of the network."""
+        """Schedule a call of `function` on the simulated network at the virtual time `time`."""
         self.network.at(time, _call, "", function)
 
     def close_all(self, process: Process, *, abort: bool) -> None:
@@ -274,7 +277,7 @@ class Datagrams(Endpoint):
             self.notify()
 
     def receive(self, size: int, *, peek: bool = False) -> tuple[bytes, Address | None]:
-        """Return the next datagram, truncated to `size`, and its source."""
+        """Return the next datagram, truncated to `size` bytes, and the sender's address."""
         if not self._inbox:
             raise os_error(errno.EAGAIN)
         data, source = self._inbox[0] if peek else self._inbox.popleft()
@@ -301,7 +304,7 @@ class Stream(Endpoint):
 
     @property
     def is_remote(self) -> bool:
-        """Whether this is a working connection to another host."""
+        """Whether this socket is connected to another host and has not been reset."""
         return self.is_connected and not self._is_reset and self._target is not self.host
 
     @property

@@ -167,7 +167,7 @@ class Supervisor:
     # --- failures that the program does not report itself
 
     def check_tasks(self, process: Process, age: float) -> None:
-        """Report the exceptions of tasks that have not been retrieved for `age` seconds."""
+        """Report each task exception that the process has not retrieved within `age` seconds."""
         world = self._world
         if world.loop.is_ending or process.is_paused or process.handler is not None:
             return
@@ -197,8 +197,8 @@ class Supervisor:
     def check_crash_loops(self, since: float) -> None:
         """Fail if a host is in a crash loop.
 
-        A crash loop is at least `CRASH_LOOP` starts after the time `since` that all ended with the
-        same type of error.
+        A host is in a crash loop if its program started at least `CRASH_LOOP` times after the time
+        `since`, and each of those runs ended with the same type of error.
         """
         world = self._world
         has_finished = any(host.process.has_ended for host in world.programs())

@@ -1,8 +1,8 @@
 """Simulated threads: each is a real thread that runs only while the event loop waits for it.
 
 One thread runs at a time. The running thread yields where the program blocks, and the loop decides
-which thread or task continues. A seed therefore repeats exactly, and a program can be killed
-wherever it blocks.
+which thread or task continues. A run with the same seed therefore repeats exactly, and a program
+can be killed wherever it blocks.
 """
 
 from __future__ import annotations
@@ -109,7 +109,10 @@ class SimulatedThread(Generic[_T]):
         return result
 
     def _interruption(self, task: asyncio.Task[Any]) -> BaseException | None:
-        """Return the exception to raise in the thread after a cancelled wait; None ends it."""
+        """Return the exception to raise in the thread after its wait was cancelled.
+
+        Return None if the thread must be terminated instead.
+        """
         if not task.cancelling():
             return futures.CancelledError()
         here = HERE.get()
@@ -132,7 +135,10 @@ class SimulatedThread(Generic[_T]):
                 thread._daemonic = is_daemon  # noqa: SLF001
 
     def _resume(self) -> Coroutine[Any, Any, Any] | None:
-        """Run the thread until it blocks; return the awaited coroutine, or None on exit."""
+        """Run the thread until it blocks or exits.
+
+        Return the coroutine that the thread waits for, or None if the thread has exited.
+        """
         self._is_busy = True
         sys.argv = self._argv
         self._turn.release()

@@ -49,7 +49,11 @@ class Request:
         self.is_over = self.is_broken = False
 
     def is_open(self) -> bool:
-        """Return whether both ends are alive and connected, and no response was lost."""
+        """Return whether the request can still receive a response.
+
+        The client and the server must be running and able to reach each other, the server must not
+        be paused, and the response must not have been lost.
+        """
         network = self._world.network
         return (
             self.is_alive()
@@ -60,7 +64,7 @@ class Request:
         )
 
     def is_alive(self) -> bool:
-        """Return whether neither end has been restarted since the request was sent."""
+        """Return False if the client or the server has stopped since the request was sent."""
         members = self._world.members
         return self._ends == (members.get(self.source), members.get(self.to))
 
@@ -89,8 +93,9 @@ class World:
         stores: The stores that `shoal.connect` has started, by their scheme.
         sockets: The sockets that the programs open themselves.
         trace: The recorded events.
-        ambushes: The faults that wait for the next program to reach a point such as `BEFORE`. Each
-            is called with the program's host and a description of the place.
+        ambushes: The pending faults, by trigger point, such as `BEFORE`. When a program reaches a
+            trigger point, the fault's function is called with the program's host and a description
+            of the location.
         calm: The time from which no fault is injected.
         injected: The number of faults of each kind that have taken effect.
         healed: The time at which the last injected fault ends.
@@ -209,7 +214,7 @@ class World:
         }
 
     def keys(self) -> list[str]:
-        """Return the store's keys, as the first available replica has them."""
+        """Return the store's keys, read from the first available replica."""
         for external in self.stores.values():
             if (keys := external.keys()) is not None:
                 return keys
@@ -273,7 +278,7 @@ class World:
         return request
 
     def _loses_response(self, write: Request, response: Answer) -> bool:
-        """Inject the faults that are armed for a write; return whether its response is lost."""
+        """Inject the pending faults that a write triggers; return whether the response is lost."""
         if self.on_write(write.to):
             return True
         if type(response) is Done:

@@ -239,7 +239,10 @@ class Connection(asyncio.Protocol):
         return packet
 
     async def _answer_next(self, asker: Asker) -> bool:
-        """Respond to the next request or write batch; return whether to keep the connection."""
+        """Respond to the next queued request, or to the next batch of write requests.
+
+        Return False if the connection must be closed.
+        """
         xid, op = _HEAD.unpack_from(self._queue[0])
         self._sessions.heard(self._grant.session)  # a throttled client cannot ping
         if op != Op.AUTH and not self._authentication.is_sufficient:

@@ -50,7 +50,7 @@ class Figures:
 
     @property
     def ephemerals(self) -> dict[int, tuple[str, ...]]:
-        """The ephemeral nodes of each session that has any."""
+        """The ephemeral nodes by session. Sessions without ephemeral nodes are omitted."""
         copy = self.sessions.copy
         return {each: own for each in copy.passwords if (own := ephemerals(copy.store, each))}
 
@@ -112,7 +112,7 @@ class Figures:
 
 
 def _files() -> dict[str, float]:
-    """Return the metrics for the file descriptor limit and, if known, the open descriptors."""
+    """Return metrics for the file descriptor limit and, if known, the open descriptor count."""
     found: dict[str, float] = {}
     with suppress(OSError):
         found["open_file_descriptor_count"] = sum(1 for _ in Path("/proc/self/fd").iterdir())

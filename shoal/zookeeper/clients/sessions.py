@@ -80,7 +80,7 @@ class Client(Protocol):
 
 
 class Grant(NamedTuple):
-    """A session, as granted to one connection.
+    """The result of a successful handshake, which assigns a session to one connection.
 
     Attributes:
         session: The session's ID.
@@ -171,14 +171,15 @@ class Sessions:
 
     @property
     def accepts_handshakes(self) -> bool:
-        """Whether the server accepts handshakes, which requires a leader or standalone mode."""
+        """Whether the server accepts handshakes: true if it has a leader or is standalone."""
         return self._has_leader or not self._settings.members
 
     @property
     def request_size_max(self) -> int:
         """The maximum size of a request in bytes.
 
-        While the state has version 1, the size is limited to the default, `PACKET_SIZE_MAX`.
+        Until the replicated state is upgraded from version 1, the limit is at most the default,
+        `PACKET_SIZE_MAX`.
         """
         size = self._settings.packet
         return size if self.copy.version > 1 else min(size, PACKET_SIZE_MAX)
@@ -200,8 +201,9 @@ class Sessions:
     async def wait_for_upgrade(self) -> None:
         """Wait for the upgrade to the latest state version, if all servers support that version.
 
-        The wait ends after `UPGRADE_TIMEOUT` seconds, because the leader may not know a failed
-        server's version even if this server does.
+        The wait ends after `UPGRADE_TIMEOUT` seconds, because the upgrade may never happen. The
+        leader starts the upgrade, and may not know a failed server's version even if this server
+        does.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(UPGRADE_TIMEOUT):
@@ -331,7 +333,7 @@ class Sessions:
             self._check_quotas(now)
 
     def _check_cluster(self) -> None:
-        """Stop serving if one `zoo.cfg` formed two clusters and this cluster is the minority."""
+        """Stop serving if a majority of the configured voters has bootstrapped another cluster."""
         members = self._settings.members.items()
         participants = [f"server.{number}" for number, member in members if member.votes]
         if not self._is_outnumbered and self.node.is_outnumbered(participants):
@@ -382,7 +384,7 @@ class Sessions:
             self._propose(EXPIRE, _wall(), *([limit] if self.copy.version > 1 else []))
 
     def _check_quotas(self, now: float) -> None:
-        """Warn about each soft quota that has become exceeded since the last check."""
+        """Log a warning for each soft quota that is exceeded now but was not at the last check."""
         if now - self._quotas_checked_at < QUOTA_PAUSE:
             return
         self._quotas_checked_at = now

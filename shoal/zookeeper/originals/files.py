@@ -130,7 +130,10 @@ def _verify(found: Recovered, *, skip_digest: bool) -> None:
 
 
 def _load_snapshot(found: Recovered, snapshots: list[tuple[int, Path]]) -> bool:
-    """Load the newest valid snapshot; return whether it implies that a log must exist."""
+    """Load the newest valid snapshot into `found`.
+
+    Return whether a transaction log is required in addition to the snapshot.
+    """
     for zxid, path in reversed(snapshots):
         try:
             found.tree, needs_log = _read_snapshot(_decompress(path), zxid)
@@ -204,7 +207,7 @@ def _replay_logs(found: Recovered, logs: list[tuple[int, Path]]) -> None:
 
 
 def _follows(zxid: int, previous: int) -> bool:
-    """Return whether a zxid is the next one of its epoch, or the first one of a later epoch."""
+    """Return whether `zxid` directly follows `previous`, or is the first zxid of a later epoch."""
     return zxid == previous + 1 or (zxid >> 32 > previous >> 32 and zxid & 0xFFFFFFFF <= 1)
 
 

@@ -1,8 +1,8 @@
 """The data tree of an Apache ZooKeeper server, and the replay of logged transactions.
 
-ZooKeeper writes a snapshot while the tree changes, so a snapshot contains an arbitrary part of the
-transactions after the zxid in its name. Transactions record resulting values, not deltas, so
-replaying all of those transactions produces the correct tree.
+ZooKeeper writes a snapshot while the tree changes, so a snapshot may already reflect any subset of
+the transactions that follow the zxid in its file name. Transactions record resulting values, not
+deltas, so replaying all of those transactions produces the correct tree.
 
 Source: ZooKeeper DataTree.java (processTxn), DigestCalculator.java, zookeeper.jute.
 """
@@ -115,7 +115,7 @@ class Tree:
             self.digest = None
 
     def read_digest(self, fields: Reader) -> None:
-        """Read a digest from `fields` into `digest`; an unknown digest version gives None."""
+        """Set `self.digest` to the digest in `fields`, or to None if its version is unknown."""
         version, digest = fields.int(), fields.long()
         self.digest = digest if version == _DIGEST_VERSION else None
 

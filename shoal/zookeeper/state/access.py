@@ -73,7 +73,9 @@ def digest_of(credentials: bytes, algorithm: str = "sha1") -> str:
 
 
 def checked(acl: Acl, identities: Identities, path: str) -> Acl:
-    """Return a new ACL in its stored form, with "auth" expanded to the client's identities.
+    """Validate an ACL that a client sent, and return the ACL to store.
+
+    Each entry with the scheme "auth" is replaced by the client's authenticated identities.
 
     Raises:
         ZookeeperError: The ACL is empty or malformed.
@@ -144,7 +146,7 @@ class AccessLists:
     # --- queries
 
     def of(self, path: str, stat: Stat) -> tuple[Acl, Stat]:
-        """Return a node's ACL, and its stat with the ACL's version."""
+        """Return a node's ACL, and `stat` with `aversion` set to the ACL's version."""
         stored = self._stored.get(path)
         if stored is None:
             return OPEN, stat
@@ -235,8 +237,9 @@ class Permits:
         identities: The client's identities.
         changes: The requests.
         allows_ttl: Whether nodes with a time to live may be created.
-        is_current: False to apply the rules of version 1 of the state, in which system nodes can be
-            deleted and a sequential node is tracked under its requested name.
+        is_current: If false, the rules of state version 1 apply. Under those rules, system nodes
+            can be deleted, and a sequential node is tracked under its path without the sequence
+            number.
 
     Attributes:
         aversions: For each checked request, the `aversion` of its node.

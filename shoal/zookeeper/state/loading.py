@@ -50,7 +50,7 @@ def encode_tree(nodes: Iterable[tuple[str, Node, Acl]], zxid: int) -> bytes:
 
 
 def decode_tree(data: bytes) -> tuple[Store, bytes]:
-    """Return the store and the exported ACLs of a state that `encode_tree` returned."""
+    """Decode the result of `encode_tree` into a store and the serialised ACLs."""
     snapshot, acls = msgpack.unpackb(data)
     reader = SnapshotReader(Store.importer)
     reader.feed(snapshot)

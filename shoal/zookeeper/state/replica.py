@@ -79,7 +79,10 @@ Packets = tuple[tuple[int, bytes], ...]
 
 
 class Option(IntFlag):
-    """The proposing server's settings, sent with each write so that all servers use them."""
+    """Settings of the server that proposes a write.
+
+    The log entry includes these settings, so that all servers apply the write identically.
+    """
 
     ENFORCE_QUOTAS = 1
     NO_TTL_NODES = 2
@@ -110,8 +113,8 @@ class ZookeeperReplica(FrontendReplica):
         lists: The ACLs.
         version: The version of the state.
         passwords: The password of each open session.
-        attached: Called with a session and a server's name when the session has moved to that
-            server.
+        attached: A callback that receives a session ID and a server's name after the session has
+            moved to that server.
         ended: Called with a session that has ended or has lost its watches.
         identities_of: Returns the identities of a session that is connected to this server.
     """
@@ -151,7 +154,10 @@ class ZookeeperReplica(FrontendReplica):
         self.lists = AccessLists(self.store)
 
     def _audience(self, event: WatchedEvent) -> Callable[[int], bool] | None:
-        """Return a predicate for the sessions that may read an event's node; None allows all."""
+        """Return a function that tests whether a session may read the node of `event`.
+
+        Return None if every session may read the node.
+        """
         acl = self.lists.on_event(event)
         if acl is None:
             return None
@@ -229,12 +235,12 @@ class ZookeeperReplica(FrontendReplica):
         return self.zookeeper.session(session).timeout
 
     def _renew(self, now: int, sessions: tuple[int, ...]) -> None:
-        """Restart the timeouts of those sessions that are still open."""
+        """Restart the timeout of each session in `sessions` that is still open."""
         living = tuple(session_id(each) for each in sessions if each in self.passwords)
         self.store.apply(SessionRenew(living), now=now)
 
     def _close(self, now: int, session: int, connected_at: int | None = None) -> None:
-        """Close a session, unless the request comes from a superseded connection."""
+        """Close a session, unless the session has reconnected after the zxid `connected_at`."""
         is_stale = connected_at is not None and self.has_moved(session, connected_at)
         if session in self.passwords and not is_stale:
             applied = self.store.apply(SessionClose(session_id(session)), now=now)
@@ -385,7 +391,10 @@ class ZookeeperReplica(FrontendReplica):
     # --- snapshots
 
     def snapshot_pieces(self) -> Iterator[bytes]:
-        """Return the current state in pieces; entries may be applied meanwhile."""
+        """Return a snapshot of the current state in chunks.
+
+        The caller may apply log entries while it iterates over the chunks.
+        """
         fields: list[object] = [self.passwords, self.lists.export()]
         if self.version > 1 or self._imported:
             fields += [self.version, self._moved_at, self._imported]
