@@ -10,7 +10,7 @@ from os import strerror
 
 
 class ShoalError(Exception):
-    """Base class of the errors that a member or a node raises about the cluster."""
+    """Base class of the cluster-related errors that a member or a node raises."""
 
     def __reduce__(self) -> tuple[object, ...]:
         # Bypass the constructor: subclasses do not accept the formatted message in `args`.
@@ -61,11 +61,17 @@ class NotRunning(ShoalError):
 
 
 class NameTaken(NotRunning):
-    """Another member has this member's name, according to a majority. Restart under a new name."""
+    """This member lost a name conflict with another member that uses the same name.
+
+    A majority vote decides the conflict. Restart this member under a new name.
+    """
 
 
 def again(ended: NotRunning) -> NotRunning:
-    """Return a copy of the error, because raising the same object again grows its traceback."""
+    """Return a copy of the error `ended`, for the caller to raise.
+
+    Raising the same exception object repeatedly would lengthen its traceback each time.
+    """
     error = type(ended)(*ended.args)
     error.__cause__ = ended.__cause__
     return error

@@ -33,9 +33,11 @@ MONITOR_DELAY: Final = 0.1
 
 
 class Deadline:
-    """The timeout of a call, which always leaves enough time for the first attempt.
+    """The timeout of a call that acquires a resource.
 
-    With a timeout of 0, only the client's request timeout limits that attempt.
+    A short timeout is extended to `FIRST_ATTEMPT` seconds until the first attempt has finished.
+
+    If the timeout is 0, only the client's request timeout limits the first attempt.
 
     Attributes:
         scope: The `asyncio.timeout` context manager in which to run the call.
@@ -59,17 +61,18 @@ class Deadline:
 
 
 class Resource:
-    """A lock, semaphore, election or queue, and the holds that one lock object has on it.
+    """A lock, semaphore, election or queue, with the holds acquired through one lock object.
 
     Args:
         store: The store.
         kind: The kind of resource, such as "lock", for messages.
         name: The resource's name.
-        make_claim: Returns a new contender for the given session from the session pool.
+        make_claim: A function that takes a session from the session pool and returns a new `Claim`
+            that uses the session.
         ttl: The TTL of the sessions.
         timeout: Seconds that a `with` block waits to acquire the resource; None for no limit.
-        is_exclusive: Whether the resource has only one holder, so that acquiring it twice
-            deadlocks.
+        is_exclusive: Whether the resource allows only one holder at a time. A holder that acquires
+            an exclusive resource again would deadlock.
     """
 
     def __init__(
@@ -118,10 +121,11 @@ class Resource:
         return own + [each for each in holds if each.owner != owner]
 
     def current(self, owner: Hashable) -> Acquisition | None:
-        """Return the hold that a task or thread refers to.
+        """Return the hold that the lock object reports to the task or thread `owner`.
 
-        This is the newest hold of `owner`, or else the oldest hold of another owner. If all holds
-        were released, it is the hold that was granted last.
+        The result is the newest hold of `owner`. If `owner` has no hold, the result is the oldest
+        hold of any other owner. If all holds were released, the result is the most recently granted
+        hold.
         """
         return next(iter(self._candidates(owner)), self._last)
 
@@ -161,7 +165,7 @@ class Acquisition:
 
     @property
     def is_held(self) -> bool:
-        """Whether the hold is certain to be valid now."""
+        """Whether the hold is guaranteed to be valid at this moment."""
         claim = self.claim
         if claim is None or self.ended.is_set or self._abandoned.is_set:
             return False
@@ -260,7 +264,9 @@ class Acquisition:
         self._start_cleanup(claim)
 
     def abandon(self) -> None:
-        """Release the hold in the background, now or as soon as it is granted.
+        """Release the hold in the background.
+
+        If the hold has not been granted yet, the hold is released as soon as it is granted.
 
         Any thread may call this method.
         """
@@ -285,7 +291,7 @@ class Acquisition:
             LOGGER.warning(text, self.resource.store.name, self.resource.label)
 
     def release_stopped(self) -> None:
-        """Record the release of a hold whose node has stopped."""
+        """Mark the hold as released without contacting the store, because the node has stopped."""
         self._is_released = True
         self.loss = self.loss or "the node has stopped"
 

@@ -54,8 +54,8 @@ class CoordinationAPI(KeyValueAPI):
         Args:
             name: The key that is locked.
             ttl: Seconds after which the lock of a dead holder is freed; at least 1.
-            value: The key's value while the lock is held. By default, an existing value is
-                unchanged, and a key that the lock creates has this node's name as its value.
+            value: The key's value while the lock is held. By default, an existing key keeps its
+                value. If the lock has to create the key, the default value is this node's name.
             timeout: Seconds to wait on entering a `with` block before `LockTimeout` is raised; 0
                 for a single attempt.
             shared: Whether to acquire a shared (read) lock, which several clients can hold
@@ -112,7 +112,7 @@ class CoordinationAPI(KeyValueAPI):
         )
 
     def election(self, name: str, *, ttl: float = 5.0) -> Election:
-        """Return a leader election, with `lead`, `leader` and `observe`.
+        """Return a leader election, which has the methods `lead`, `leader` and `observe`.
 
         Args:
             name: The name of the election.
@@ -134,7 +134,7 @@ class CoordinationAPI(KeyValueAPI):
         return Barrier(self._backend, check_name("barrier", name), parties, check_ttl(ttl))
 
     def queue(self, name: str, *, ttl: float = 5.0) -> Queue:
-        """Return a work queue that delivers each job at least once, with `put` and `take`.
+        """Return a work queue that delivers each job at least once; see `Queue.put` and `take`.
 
         Args:
             name: The name of the queue. The queue uses the keys under `NAME/jobs/` and
@@ -169,7 +169,8 @@ class CoordinationAPI(KeyValueAPI):
         Args:
             prefix: The prefix. The mapping's keys include it.
             decode: A function that converts a value, such as `json.loads`. If the function raises
-                an exception, the key is omitted, logged, and listed in `errors`.
+                an exception, the view omits the key, logs the failure, and lists the key in its
+                `errors` attribute.
         """
         if decode is not None and not callable(decode):
             raise TypeError(f"decode must be a function of bytes, not {decode!r}")

@@ -67,7 +67,7 @@ class _Party(Ticket):
         return gate is not None and int(gate.value) >= self._created
 
     async def _open(self, gate: Entry | None, tickets: tuple[Entry, ...]) -> bool:
-        """Try to open the barrier if this party belongs to a complete group of waiting parties.
+        """Try to open the barrier if enough parties, including this party, are waiting.
 
         Return whether a write was attempted.
         """
@@ -84,7 +84,10 @@ class _Party(Ticket):
         return True
 
     async def _follow(self, position: Position, timeout: float) -> tuple[bool, Position]:
-        """Wait for the gate to change; return whether it admits this party, and the position."""
+        """Wait up to `timeout` seconds for the gate to change.
+
+        Return whether a change admits this party, and the position at which to resume the watch.
+        """
         try:
             events, position = await self.store.changes(one_key(self._gate), position, timeout)
         except WatchLost:
@@ -109,7 +112,10 @@ class _Party(Ticket):
         return result.branch
 
     def cleanup(self) -> Txn:
-        """Return the transaction that leaves the barrier. Its first operation reads the gate."""
+        """Return the transaction that removes this party from the barrier.
+
+        The transaction's first operation reads the gate.
+        """
         gate = self._gate
         # A party that withdraws rewrites the gate, so that a concurrent attempt to open the gate
         # fails and counts the tickets again.

@@ -3,7 +3,7 @@
 Each contender writes one ticket, a key that its session owns. Tickets are served in the order of
 their creation. A contender watches only the ticket that blocks it, so a release wakes only the next
 contenders. No ticket can be inserted before an existing ticket. A contender may therefore proceed
-as soon as any read, even a stale one, shows no earlier ticket.
+as soon as a read shows no earlier ticket, even if the read is stale.
 
 Source: the lock recipes of ZooKeeper and of etcd's `concurrency` package.
 """
@@ -64,7 +64,7 @@ class Ticket:
         self.recheck = min(session.ttl, RECHECK_MAX)
 
     async def create(self, value: bytes, *more: Operation) -> Result:
-        """Write the key, and run further operations in the same transaction."""
+        """Write the ticket's key, and run the given operations in the same transaction."""
         self.is_written = self.is_in_doubt = True
         put = Put(self.key, value, owner=self.session.id)
         try:
@@ -119,7 +119,10 @@ class Ticket:
         return None if result is None else self._released(result)
 
     def _handoff(self) -> Txn | None:
-        """Return a variant of `cleanup` that also grants the next hold; None if not possible."""
+        """Return a variant of `cleanup` that also passes the lock to the next contender.
+
+        Return None if such a handoff is not possible.
+        """
         return None
 
     def _released(self, result: TxnOk) -> bool:
@@ -135,10 +138,11 @@ class Claim(Ticket):
         prefix: The key prefix of the wait queue's tickets.
         value: The ticket's value.
         permits: The limit of a semaphore; None for a lock.
-        is_shared: Whether this is a shared ticket, which only exclusive tickets block.
+        is_shared: Whether the ticket is for a shared lock. A shared ticket waits only for earlier
+            exclusive tickets.
 
     Attributes:
-        fencing: The fencing token, once granted.
+        fencing: The fencing token, which is set when the hold is granted.
         held: The last known entry of the key that represents the hold.
         has_succeeded: Whether the holder finished its work without an error.
         holder: The name of the client that held the lock when this contender arrived, if known.
@@ -240,7 +244,7 @@ class Claim(Ticket):
     async def _advance(
         self, blocker: Entry, count: int, revision: int
     ) -> tuple[Sequence[Entry], int]:
-        """Wait until the `count` earlier tickets change.
+        """Wait for a change among the `count` tickets that precede this contender's ticket.
 
         Return the remaining earlier tickets and the revision at which they were read.
         """
@@ -266,7 +270,10 @@ class Claim(Ticket):
         return found.entries[1:], found.revision
 
     async def _wait_for_local_release(self, blocker: Entry) -> bool:
-        """Return whether this client owns `blocker` and releases it within `LOCAL_WAIT` seconds."""
+        """Wait up to `LOCAL_WAIT` seconds for the release of `blocker`, if this client owns it.
+
+        Return whether the ticket `blocker` was released during the wait.
+        """
         if (released := self.session.tickets.get(blocker.key)) is None:
             return False
         with suppress(TimeoutError):
@@ -289,7 +296,10 @@ class Claim(Ticket):
                 entry, revision = found.entry, found.revision
 
     def proof(self) -> Check:
-        """Return a condition that fails once the next contender can be admitted."""
+        """Return a transaction condition that is true only while this hold exists in the store.
+
+        The condition is false by the time the next contender can acquire the resource.
+        """
         assert self.held is not None
         return Check(self.held.key, "create", "=", self.held.create_revision)
 
@@ -298,13 +308,16 @@ class Claim(Ticket):
         return entry.create_revision == self.held.create_revision
 
     async def _tend(self, entry: Entry) -> float:
-        """Maintain the held key; return the seconds until `monitor` must call this method again."""
+        """Do periodic work on the key that represents the hold, such as renewing its TTL.
+
+        Return the number of seconds after which `monitor` must call this method again.
+        """
         del entry
         return self.recheck
 
 
 def is_only_key(key: str, prefix: str) -> tuple[Check, Check]:
-    """Return the conditions that `key` is the only key with the prefix."""
+    """Return transaction conditions that are true if `key` is the only key under `prefix`."""
     return (
         Check(start=prefix, end=key, operand=False),
         Check(start=f"{key}\0", end=prefix_end(prefix), operand=False),

@@ -1,9 +1,9 @@
 """Implements counters with compare-and-swap transactions.
 
 Each attempt is an ordinary transaction that any store can apply. The transaction also encodes the
-increment in a condition that is always true. A Shoal leader recognises that condition. It rewrites
-the attempt to use the value that the counter will have once the preceding log entries are applied.
-Concurrent attempts therefore do not conflict.
+increment in a condition that is always true. A Shoal leader recognises that condition. The leader
+predicts the counter's value after the preceding log entries, and rewrites the attempt to expect
+that value. Concurrent attempts therefore do not conflict.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def added(value: bytes | None, by: int) -> bytes:
 def attempt(key: str, value: bytes | None, by: int) -> Txn:
     """Return a transaction that increments a counter if the counter has the given value.
 
-    Otherwise the transaction reads the counter.
+    If the counter has a different value, the transaction reads the counter instead.
     """
     is_unchanged = Check(key, operand=False) if value is None else Check(key, "value", "=", value)
     mark = Check(key, "owner", "!=", f"{MARK}{by}")

@@ -20,7 +20,8 @@ class NoAnswer(ShoalError, TimeoutError):
 class OutcomeUnknown(ShoalError, TimeoutError):
     """The write may or may not have been applied, and may still be applied later.
 
-    Retry the write only if it is safe to repeat, for example because it has `if_revision`.
+    Retry the write only if repeating it is safe, for example because the write is conditional on
+    `if_revision`.
     """
 
 

@@ -1,4 +1,7 @@
-"""Locks that also lock the key with the lock's name, to exclude version 0.1 clients.
+"""Locks that are compatible with version 0.1 clients.
+
+In addition to using the wait queue, these locks lock the store key whose name is the lock's name.
+Locking that key excludes version 0.1 clients.
 
 Version 0.1 clients do not use the wait queue, and lock the key whenever it is free. The first
 contender in the queue therefore locks the key too. If the queue is empty, a single write enters the
@@ -8,12 +11,13 @@ If the holder knows the next exclusive waiter, the transaction that releases the
 key for that waiter. With this handoff, passing on the lock takes one write instead of two.
 
 Only one session can lock a key. The holders of a shared lock therefore lock the key with a common
-session, the group session, which each of them renews. The last holder to leave unlocks the key.
+session, called the group session. Every holder renews the group session. The last holder to leave
+unlocks the key.
 
 A key that was created only for locking is deleted when the lock is released. The session cannot own
 that key, because the session's expiry would also delete a value that the holder has stored there.
-The key is listed under `_CREATED` instead, and `sweep_lock_keys` deletes the key after its holder
-dies.
+Instead, a marker under the prefix `_CREATED` records the key, and `sweep_lock_keys` deletes the key
+after its holder dies.
 """
 
 from __future__ import annotations
@@ -83,7 +87,10 @@ class _KeyLock(Claim):
         self._locker = session.id  # the session that locks the key
 
     def proof(self) -> Check:
-        """Return a condition that fails once the next contender can be admitted."""
+        """Return a transaction condition that is true only while this hold exists in the store.
+
+        The condition is false by the time the next contender can acquire the resource.
+        """
         return Check(self.key)
 
     def _proves_hold(self, entry: Entry) -> bool:
@@ -97,7 +104,7 @@ class _KeyLock(Claim):
         return min(self.recheck, entry.ttl / 1000 / RENEWALS)
 
     def _create(self, value: bytes) -> tuple[Operation, ...]:
-        """Return the operations that lock a key which stores no application value."""
+        """Return the operations that lock the key and mark it as created only for locking."""
         return Lock(self._name, self._locker, value, LOCK_ONLY), Put(
             self._marker, self._name.encode()
         )
@@ -142,7 +149,7 @@ class ExclusiveKeyLock(_KeyLock):
         return Put(self.key, _FIRST), Txn((Check(name, operand=False),), create, keep)
 
     def _try_seen(self, entry: Entry) -> tuple[Operation, ...]:
-        """Return the operations that try to lock the key if it has not changed since `entry`."""
+        """Return the operations that try to lock the key, if `entry` is still its current entry."""
         name, value = self._name, self._key_value
         is_unchanged = Check(name, "mod", "=", entry.mod_revision)
         if entry.lock_session:
@@ -174,7 +181,10 @@ class ExclusiveKeyLock(_KeyLock):
         return done
 
     async def _read_line(self, *, stale: bool) -> RangeOk:
-        """Read the wait queue and the next ticket, and detect a handoff to this contender."""
+        """Read the wait queue, and record the ticket that follows this contender's ticket.
+
+        Also detect whether the previous holder has handed the lock to this contender.
+        """
         tickets = Range(self.prefix, sort="create", min_create_revision=self._created, limit=2)
         read = Txn(then=(self._line(), tickets, Get(self._name)))
         line, found, locked = expect(await self.store.read(read, stale=stale), TxnOk).results
@@ -255,7 +265,7 @@ class SharedKeyLock(_KeyLock):
         return (self.session,) if self._group is None else (self.session, self._group)
 
     def _reader(self) -> tuple[str, str]:
-        """Return the key that lists this holder in its group, and the prefix of all such keys."""
+        """Return this holder's group membership key, and the prefix of all membership keys."""
         prefix = self.store.line_prefix("reader", self._locker)
         return prefix + self.key.removeprefix(self.prefix), prefix
 
@@ -297,7 +307,7 @@ class SharedKeyLock(_KeyLock):
         return await self._enter(self._is_locked())
 
     async def _lead(self, entry: Entry | None) -> Result:
-        """Lock the free key for a new group."""
+        """Lock the unlocked key with a new group session."""
         group = self.store.sessions.create(self.session.ttl)
         await group.open(f"{_GROUP}{round(group.ttl * 1000)}")
         self._use_group(group)
@@ -340,7 +350,7 @@ class SharedKeyLock(_KeyLock):
 
 
 async def sweep_lock_keys(store: Store) -> None:
-    """Delete the keys that locks created and that their dead holders left behind."""
+    """Delete the keys that were created only for locking and whose lock holders have died."""
     markers, _ = await store.select(Range(_CREATED), stale=True)
     if not markers:
         return
@@ -357,7 +367,7 @@ async def sweep_lock_keys(store: Store) -> None:
 
 
 def _only_locks_wrote(entry: Entry) -> bool:
-    """Return whether only locks have written a key.
+    """Return whether every write to a key was a lock or an unlock operation.
 
     Each lock and each unlock increments the key's version.
     """
@@ -365,7 +375,7 @@ def _only_locks_wrote(entry: Entry) -> bool:
 
 
 def _group_ttl(session: str) -> float:
-    """Return the TTL of a group session; 0 for any other session."""
+    """Return the TTL of `session` if it is a group session, and 0 otherwise."""
     number = session.removeprefix(_GROUP).partition("-")[0]
     return int(number) / 1000 if session.startswith(_GROUP) and number.isdecimal() else 0.0
 

@@ -208,7 +208,9 @@ class KeyValueAPI:
     async def wait(
         self, command: Get | Range | Count | Keys, index: int, timeout: float = 60.0
     ) -> Result:
-        """Execute a read once its result may have changed, like Consul's blocking queries.
+        """Wait until the result of a read may have changed, and then execute the read.
+
+        This method is the equivalent of Consul's blocking queries.
 
         Args:
             command: The read command.

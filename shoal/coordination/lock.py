@@ -70,7 +70,10 @@ class _Block:
             self._has_cancelled = self._task.cancel()
 
     def leave(self) -> bool:
-        """Stop monitoring the hold; return whether only its loss has cancelled the task."""
+        """Stop monitoring the hold.
+
+        Return True if the task was cancelled because the hold was lost, and for no other reason.
+        """
         task, self._task = self._task, None
         assert task is not None
         self._acquisition.ended.unsubscribe(self._cancel)
@@ -158,7 +161,7 @@ class Lock(Acquirable[Hold]):
 
     @property
     def fencing(self) -> int:
-        """The fencing token of the hold; 0 before the first acquisition, or if the hold is lost."""
+        """The fencing token of the hold; 0 if the lock was never acquired or was lost."""
         acquisition = self._resource.current(_current_task())
         return 0 if acquisition is None else acquisition.fencing
 

@@ -73,7 +73,7 @@ class JobClaim(Claim):
         return taken.branch
 
     def cleanup(self) -> Txn:
-        """Return the transaction that deletes a finished job or requeues an unfinished job."""
+        """Return the transaction that deletes the job if it succeeded, or else requeues the job."""
         if not self._wanted:
             return super().cleanup()
         claim, leave = self._claims + self._wanted, Delete(self.key)
@@ -134,7 +134,7 @@ class Queue(PublicObject):
 
         The job is deleted when the block ends normally. If the block raises an exception or the
         worker dies, the job becomes available again at its original position. If the claim on the
-        job is lost, the block ends with `LockLost`, as for a lock.
+        job is lost, the block ends with `LockLost`, as the block of a lost lock does.
 
         Args:
             timeout: Seconds to wait for a job before `LockTimeout` is raised; 0 for a single

@@ -1,18 +1,19 @@
 """Sessions, which own the keys of locks and registrations and expire unless they are renewed.
 
-The client counts a session's TTL from the moment it sent the last acknowledged renewal. The client
-therefore treats the session as expired before the store can grant the session's locks to another
-client.
+The client measures a session's TTL from the send time of the last renewal that the store
+acknowledged. The client therefore treats the session as expired before the store can grant the
+session's locks to another client.
 
-All locks and registrations with the same TTL share one session, which stays open briefly after its
-last use. An uncontended lock therefore costs one write to acquire and one write to release. A lock
-or registration that uses a session is called a user. The session may outlive a user, so each user's
-keys must be deleted explicitly; see `Session.release`.
+A client's locks and registrations with the same TTL share one session, which stays open briefly
+after its last use. An uncontended lock therefore costs one write to acquire and one write to
+release. A lock or registration that uses a session is called a user. The session may outlive a
+user, so each user's keys must be deleted explicitly; see `Session.release`.
 
-If all users of a session are waiting, the session is renewed half as often. Waiters do not rely on
-the client's clock, so they keep their positions for as long as the session exists in the store. The
-store's clock stops while the cluster has no leader. A session of waiters can therefore survive a
-Raft election that takes longer than the session's TTL.
+If all users of a session are waiting, the session is renewed half as often. A waiter holds nothing,
+so the client does not expire a waiter by its own clock. A waiter keeps its position in the wait
+queue for as long as the session exists in the store. The store's clock stops while the cluster has
+no leader. A session that has only waiters can therefore survive a Raft election that takes longer
+than the session's TTL.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ _T = TypeVar("_T")
 
 
 def boot_time() -> float:
-    """Return seconds on a monotonic clock that includes the time of a system suspend."""
+    """Return the time in seconds on a monotonic clock that also runs during a system suspend."""
     return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
 
 
@@ -106,18 +107,21 @@ class Session:
 
     @property
     def remaining(self) -> float:
-        """Seconds for which the session is certain to exist. Any thread may read this."""
+        """Seconds until the session can expire, at the earliest. Any thread may read this."""
         if self.lost.is_set:
             return 0.0
         return min(self._expiry - self._loop.time(), self._boot_expiry - boot_time())
 
     @property
     def is_alive(self) -> bool:
-        """Whether the session is certain to exist. Any thread may read this."""
+        """Whether the session is guaranteed not to have expired. Any thread may read this."""
         return self.remaining > 0
 
     def has_room(self, margin: float) -> bool:
-        """Return whether the session can accept another user and lasts `margin` more seconds."""
+        """Return whether the session can accept another user.
+
+        The result is False unless the session has more than `margin` seconds remaining.
+        """
         return not self._is_retired and self._users < USERS_MAX and self.remaining > margin
 
     async def open(self, name: str) -> None:
@@ -158,7 +162,7 @@ class Session:
 
     @contextmanager
     def waiting(self) -> Iterator[None]:
-        """Mark one user as a waiter, which holds nothing, for the duration of a block."""
+        """Count one user as a waiter instead of a holder for the duration of a `with` block."""
         self._waiters += 1
         try:
             yield
@@ -170,7 +174,7 @@ class Session:
                 self.lose()
 
     def _tighten(self) -> None:
-        """Shorten the renewal task's timeout to the deadline that applies to a holder."""
+        """Remove the extra time that `_run_until` allows while all users are waiting."""
         relaxed, self._relaxed = self._relaxed, None
         if relaxed is not None and not relaxed[0].expired():
             relaxed[0].reschedule(relaxed[1])
@@ -178,7 +182,7 @@ class Session:
     async def _run_until(self, work: Awaitable[object], seconds: float, extra: float) -> bool:
         """Return whether `work` finishes in time.
 
-        The time limit is `seconds`, plus `extra` while all users are waiting.
+        The time limit is `seconds + extra` while all users are waiting, and `seconds` otherwise.
         """
         deadline = self._loop.time() + seconds
         try:
@@ -228,8 +232,9 @@ class Session:
                 is used.
 
         Returns:
-            The transaction's result. None if no attempt was acknowledged, or if the condition
-            failed after an earlier attempt that may have been applied.
+            The transaction's result. The result is None if the store acknowledged no attempt. The
+            result is also None if the transaction's condition failed on a retry, because an earlier
+            attempt may have deleted the key.
         """
         self._is_retired |= is_in_doubt
         is_repeated = False
@@ -280,7 +285,7 @@ class SessionPool:
         self._active: dict[Session, None] = {}  # sessions with a renewal task, in a stable order
 
     def create(self, ttl: float) -> Session:
-        """Return a session that is neither open nor shared with other users."""
+        """Return a new, unopened session that the pool does not share with other users."""
         return Session(self._store, ttl, self._active)
 
     async def borrow(self, ttl: float) -> Session:

@@ -70,8 +70,8 @@ class Store(ABC):
         has_key_locks: Whether the store has the commands `Lock` and `Unlock`, and hidden keys.
         has_costly_watches: Whether watches are expensive. If so, a contender that is blocked by a
             ticket of its own session first waits for that ticket's release without a watch.
-        resolves_writes: Whether `write` retries until its timeout before it raises
-            `OutcomeUnknown`.
+        resolves_writes: Whether `write` raises `OutcomeUnknown` only after retrying for the whole
+            request timeout.
         sessions: The client's sessions.
     """
 
@@ -90,7 +90,9 @@ class Store(ABC):
     async def read(
         self, command: Operation, *, stale: bool = False, actor: str | None = None
     ) -> Result:
-        """Execute a read, linearizably unless `stale`; a `Refusal` is returned, not raised.
+        """Execute a read, which is linearizable unless `stale` is true.
+
+        If the store rejects the read, this method returns the `Refusal` instead of raising.
 
         Raises:
             NoAnswer: No server responded in time.
@@ -99,7 +101,9 @@ class Store(ABC):
 
     @abstractmethod
     async def write(self, command: Command, *, actor: str | None = None) -> Result:
-        """Apply a command at most once; a `Refusal` is returned, not raised.
+        """Apply a command at most once.
+
+        If the store rejects the command, this method returns the `Refusal` instead of raising.
 
         Raises:
             NoAnswer: The command was not applied.
@@ -114,9 +118,9 @@ class Store(ABC):
         """Wait for changes of the keys from `selection.start` to `selection.end`.
 
         Returns:
-            The next changes, in whole revisions, and the position after them. If nothing changes
-            within about `timeout` seconds, the result has no events and the server's current
-            position.
+            The next changes, and the position after those changes. The changes of one revision are
+            never split between calls. If nothing changes within about `timeout` seconds, the result
+            has no events and the server's current position.
 
         Raises:
             NoAnswer: No server responded in time.
@@ -139,7 +143,7 @@ class Store(ABC):
         return f"{name}/"
 
     def position(self, revision: int) -> Position:
-        """Return the position after a revision that was just read."""
+        """Return the `Position` after `revision`, which the caller has just read from the store."""
         return Position(revision)
 
     async def append(self, prefix: str, value: bytes) -> None:
@@ -229,12 +233,18 @@ def under(prefix: str) -> Range:
 
 
 def refusals(result: Result) -> list[object]:
-    """Return the refusals of a failed transaction's operations; `[result]` for other results."""
+    """Return the `Refusal` of each failed operation if `result` is a failed transaction.
+
+    For any other result, return `[result]`.
+    """
     return [each.refusal for each in result.errors] if isinstance(result, TxnFailed) else [result]
 
 
 def expect(result: Result, kind: type[_T]) -> _T:
-    """Return `result` if it is a `kind`; raise `Conflict` or `StoreRefused` for a `Refusal`."""
+    """Return `result` if it is an instance of `kind`.
+
+    Raise `Conflict` or `StoreRefused` if `result` is a `Refusal`.
+    """
     if isinstance(result, kind):
         return result
     if any(isinstance(each, CasMismatch | VersionMismatch) for each in refusals(result)):

@@ -31,30 +31,36 @@ __all__ = [
 
 
 def put(key: str, value: bytes, *, if_revision: int | None = None, ttl: float | None = None) -> Put:
-    """Write a key, like `Node.put`. The result has the new `entry`."""
+    """Write a key, like `Node.put`. The result's `entry` attribute is the new entry."""
     life = None if ttl is None else milliseconds("ttl", ttl)
     return Put(key, check_value(value), cas=if_revision, ttl=life, force=if_revision is not None)
 
 
 def delete(key: str, *, if_revision: int | None = None) -> Delete:
-    """Delete a key, like `Node.delete`. The result has a `count`."""
+    """Delete a key, like `Node.delete`.
+
+    The result's `count` attribute is the number of deleted keys.
+    """
     return Delete(key, cas=if_revision)
 
 
 def delete_all(prefix: str) -> DeleteRange:
-    """Delete the keys with a prefix, which must not be empty. The result has a `count`."""
+    """Delete the keys with a prefix, which must not be empty.
+
+    The result's `count` attribute is the number of deleted keys.
+    """
     if not check_text("prefix", prefix):
         raise ValueError("the prefix is empty: use Node.delete_all(everything=True) for all keys")
     return DeleteRange(prefix)
 
 
 def get(key: str) -> Get:
-    """Read a key. The result has its `entry`, which is None for an absent key."""
+    """Read a key. The result's `entry` attribute is the key's entry, or None for a missing key."""
     return Get(key)
 
 
 def get_all(prefix: str) -> Range:
-    """Read the keys with a prefix. The result has their `entries`."""
+    """Read the keys with a prefix. The result's `entries` attribute lists their entries."""
     return Range(check_text("prefix", prefix))
 
 
@@ -74,12 +80,14 @@ def value_is(key: str, value: bytes) -> Check:
 
 
 def revision_is(key: str, revision: int) -> Check:
-    """The condition that a key has the given `mod_revision`; 0 for an absent key."""
+    """The condition that a key has the given `mod_revision`; 0 matches a missing key."""
     return Check(check_text("key", key), "mod", "=", revision)
 
 
 def holding(hold: HoldState) -> Check:
-    """The condition that the hold yielded by a `with` block is still valid in the store.
+    """The condition that `hold` is still valid in the store.
+
+    `hold` is the object that a lock's `with` block yields.
 
     A write with this condition is never applied after the next holder has acquired the lock.
     """

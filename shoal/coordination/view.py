@@ -127,7 +127,7 @@ class Follower:
                     await asyncio.sleep(CONFIRM_INTERVAL / 4)
 
     async def _follow(self, position: Position) -> Position | None:
-        """Apply changes until the view is confirmed to be current, and return the new position.
+        """Apply changes until the view has caught up with the store; return the new position.
 
         Return None if the watch is lagging, so that the caller loads the keys again.
         """
@@ -166,7 +166,7 @@ class Cache(Mapping[str, _T]):
         self._snapshot: Mapping[str, _T] | None = None
 
     def _begin(self) -> Follower:
-        """Return the follower for a new block; the caller starts it."""
+        """Create the `Follower` for a new `with` block. The caller must start the follower."""
         with self._guard:
             if self._follower is not None and not self._follower.stopped.is_set:
                 raise RuntimeError(
@@ -181,7 +181,7 @@ class Cache(Mapping[str, _T]):
             self._follower.stop()
 
     def _refresh(self) -> Follower:
-        """Decode the unread changes. The caller must hold `_guard`."""
+        """Decode the changes since the last refresh. The caller must hold `_guard`."""
         follower = self._follower
         if follower is None or not follower.revision:
             raise RuntimeError(
@@ -240,7 +240,8 @@ class Cache(Mapping[str, _T]):
     def revision(self) -> int:
         """The revision of the last change.
 
-        Read the revision before you read the data, and pass the revision to `changed`.
+        To wait for the next change without missing any, read `revision` before you read the data,
+        and then pass that revision to `changed`.
         """
         with self._guard:
             self._refresh()

@@ -38,7 +38,10 @@ class Feed(PublicObject, Generic[_Item, _State]):
         self._fetches = 0
 
     async def _fetch(self, state: _State) -> tuple[Sequence[_Item], _State]:
-        """Return the next items and the state after them, without modifying the iterator."""
+        """Return the next items and the `state` argument for the next call.
+
+        This method must not modify the iterator.
+        """
         raise NotImplementedError
 
     def __aiter__(self) -> Self:
@@ -63,7 +66,7 @@ class Feed(PublicObject, Generic[_Item, _State]):
         return self._items.popleft()
 
     def close(self) -> None:
-        """End the iteration, including for a waiting reader. Any thread may call this method."""
+        """End the iteration, and wake any waiting reader. Any thread may call this method."""
         self._closed.set()
 
     async def aclose(self) -> None:

@@ -56,7 +56,7 @@ class ChosenEngine(Engine, ThreadsEngine, Protocol):
     """An engine that a program has chosen instead of the process's I/O thread."""
 
     def core(self, kind: type[_T]) -> type[_T]:
-        """Return the class to instantiate instead of a member's or a node's core class."""
+        """Return the class that this engine uses instead of `kind`, a member or node core class."""
 
 
 class SameLoop:
@@ -82,7 +82,7 @@ class SameLoop:
         raise RuntimeError("shoal.sync can't run on the caller's event loop: use shoal.Node")
 
     def core(self, kind: type[_T]) -> type[_T]:
-        """Return the same class."""
+        """Return `kind` unchanged."""
         return kind
 
 
@@ -123,13 +123,13 @@ if hasattr(os, "register_at_fork"):  # the thread exists only in the parent
 
 
 def core(kind: type[_T]) -> type[_T]:
-    """Return the class of a member's or a node's core on the chosen engine."""
+    """Return the chosen engine's replacement for the core class `kind`, or `kind` itself."""
     engine = CHOSEN.get()
     return kind if engine is None else engine.core(kind)
 
 
 def acquire() -> Engine:
-    """Return the engine to start on; call `release` when done."""
+    """Return the engine on which to run a member or node; call `release` when done."""
     return CHOSEN.get() or _shared.enter()
 
 
@@ -140,7 +140,7 @@ async def release(engine: Engine) -> None:
 
 
 def acquire_thread() -> ThreadsEngine:
-    """Return the engine to start on, for callers without an event loop."""
+    """Return the engine on which to run a member or node, for callers without an event loop."""
     return CHOSEN.get() or _shared.enter()
 
 

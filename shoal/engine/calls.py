@@ -72,7 +72,7 @@ class Call(ABC):
             self._engine.calls.add(self)
 
     def cancel(self) -> None:
-        """Cancel the call at its next suspension point. This is called after `begin`.
+        """Cancel the call at its next suspension point. This method always runs after `begin`.
 
         The coroutine always runs up to its first suspension point, as it would if it were awaited
         directly. For example, a `close` call that is cancelled immediately still closes everything
@@ -133,7 +133,7 @@ class CallbackCall:
             self._pending.add_done_callback(self._ended)
 
     def cancel(self) -> None:
-        """Cancel the call. This is called after `begin`."""
+        """Cancel the call. This method always runs after `begin`."""
         if self._pending is not None:
             self._pending.cancel()
 

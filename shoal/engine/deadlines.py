@@ -64,7 +64,7 @@ class DeadlineClock:
         self._waiting.pop(alarm, None)
 
     def _look_at(self, due: float) -> None:
-        """Schedule the next check for `due`, or after `STEP` seconds if that is earlier."""
+        """Schedule the next timer check at the time `due`, but at most `STEP` seconds from now."""
         loop = asyncio.get_running_loop()
         if self._timer is not None:
             self._timer.cancel()
@@ -72,13 +72,19 @@ class DeadlineClock:
         self._timer = loop.call_at(self._due, self._look)
 
     def _read_first(self, now: float) -> None:
-        """Discount the blocked time, and delay the next check so the loop can read its sockets."""
+        """Subtract from the clock the time during which the event loop was blocked.
+
+        The next check of the timers is delayed, so that the loop can read its sockets first.
+        """
         self._held_up += now - self._due
         self._is_reading = True
         self._look_at(now + READING)
 
     def _look(self) -> None:
-        """Fire the timers that are due, unless the loop was blocked until now."""
+        """Fire the timers that are due.
+
+        If this callback runs late because the event loop was blocked, call `_read_first` instead.
+        """
         loop = asyncio.get_running_loop()
         now = loop.time()
         if now > self._due + LATE:
@@ -99,7 +105,7 @@ class DeadlineClock:
 
 
 class Timer:
-    """A function that is scheduled on a `DeadlineClock`."""
+    """A function call that is scheduled on a `DeadlineClock`."""
 
     __slots__ = ("ring", "until")
 

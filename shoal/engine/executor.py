@@ -1,7 +1,7 @@
 """Runs each blocking call in a new thread.
 
-Python's executors reject work once the main thread has exited, although other threads and `atexit`
-handlers are still running.
+The standard executors are not used, because they reject work once the main thread has exited. Other
+threads and `atexit` handlers may still need to make calls at that point.
 """
 
 from __future__ import annotations

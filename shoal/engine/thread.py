@@ -103,7 +103,8 @@ class ThreadEngine:
     async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
         """Run a coroutine on the engine, and return its result.
 
-        If the caller is cancelled, the coroutine is cancelled too and awaited until it finishes.
+        If the caller is cancelled, this method cancels the coroutine and waits for the coroutine to
+        finish.
         """
         caller = own_mailbox()
         if caller.loop is self._loop:
@@ -190,7 +191,7 @@ class ThreadEngine:
             self.resume()
 
     def pause(self) -> bool:
-        """Pause the engine until `resume`; return False immediately if it is busy.
+        """Try to pause the engine until `resume` is called; return False if the engine is busy.
 
         This method also returns False while the engine is waiting to reacquire the lock, so
         repeated pauses cannot starve the engine.

@@ -11,5 +11,6 @@
 | ring.py | the consistent hash ring |
 | log_messages.py, metrics.py | log lines and metrics |
 
-`shoal.serf.agent.SerfAgent` makes all decisions; it also runs in `memberlist.testing`.
+The state machine `shoal.serf.agent.SerfAgent` makes all protocol decisions. The simulator in
+`memberlist.testing` can run the same state machine.
 """

@@ -375,12 +375,15 @@ class MemberCore(Running):
             advertise: `HOST` or `HOST:PORT`; None for the host's current address.
 
         Raises:
-            Refused: The new address is longer, and no longer fits in the metadata with the tags.
+            Refused: The new address and the tags together exceed the size limit of the member's
+                metadata.
         """
         self._discovery.update_address(advertise)
 
     async def set_tags(self, tags: Mapping[str, str]) -> None:
-        """Replace all tags of this member. The new tags also apply after a restart.
+        """Replace all tags of this member.
+
+        The new tags also apply if you stop this object and start it again.
 
         Raises:
             Refused: The tags take more than 512 bytes.

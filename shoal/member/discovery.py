@@ -97,7 +97,7 @@ class Discovery:
         self._first_search.set()
 
     def peers_found(self) -> None:
-        """Record that the member is not alone."""
+        """Record that this member has discovered at least one other member."""
         self._first_search.set()
         if not self.seeds:  # the route to the peers determines the address to announce
             member = self._member
@@ -133,7 +133,11 @@ class Discovery:
             await asyncio.sleep(HOST_INTERVAL)
 
     def _face(self, others: Iterable[Address]) -> None:
-        """Until a peer is found, announce the local address that routes to `others`."""
+        """Advertise the local address from which this host reaches the addresses in `others`.
+
+        This method has an effect only until the first peer is found, and only if the member listens
+        on a wildcard address without an explicit `advertise` address.
+        """
         bound = self._bound
         if self.advertised is not None or self._has_met or not ip_address(bound[0]).is_unspecified:
             return
@@ -181,7 +185,7 @@ class Discovery:
         return already + finished.contacted, reasons
 
     async def _search(self) -> None:
-        """Contact the seeds periodically, because a name may resolve to other members later.
+        """Contact the seeds periodically, because a host name may resolve to new addresses.
 
         This task disables the state machine's own retries, because an address that failed may later
         belong to another cluster.

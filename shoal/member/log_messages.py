@@ -1,7 +1,7 @@
 """A member's log lines, which go to the standard `logging` logger `shoal.member`.
 
-A warning that a remote host can trigger is logged once for each host and reason, and repeats are
-logged at level `DEBUG`. A remote host therefore cannot fill the disk.
+If a remote host can trigger a warning, the warning is logged only once for each host and reason.
+Repeats are logged at level `DEBUG`. A remote host therefore cannot fill the disk.
 """
 
 from __future__ import annotations

@@ -49,16 +49,17 @@ class Member(PublicObject):
             By default, a member that listens on `0.0.0.0` advertises the host's address, and
             updates the advertised address when the host's address changes.
         join: The seed members to contact, each as `HOST`, `HOST:PORT` or the `address` of a member.
-            The list may include this member. Each attempt resolves a host name to all of its
+            The list may include this member. Each join attempt resolves a host name to all of its
             addresses. Until a seed responds, this member forms a single-member cluster and keeps
             retrying.
-        tags: Names and values that describe this member to others, at most 512 bytes together.
+        tags: Key-value pairs that describe this member to other members. The total size is limited
+            to 512 bytes.
         key: The key that encrypts all traffic: 16, 24 or 32 bytes, or their base64 encoding as
             printed by `serf keygen`. All members need the same key.
         directory: The directory in which the member saves its peers' addresses, so that it can
             rejoin the cluster after a restart.
-        profile: The timing preset, which is `lan`, `wan` or `local` (all members on one host), or a
-            `memberlist.Config`.
+        profile: The name of a timing preset, or a `memberlist.Config`. The presets are `lan`, `wan`
+            and `local` (all members on one host).
         limits: The limits on events and queries. The default is Serf's limits, with times scaled to
             `profile`.
 
@@ -130,7 +131,9 @@ class Member(PublicObject):
         self._was_started = True
 
     async def stop(self) -> None:
-        """Stop as at the end of a `with` block: `close` a server, or else `leave` the cluster.
+        """Stop the member or node, as exiting a `with` block does.
+
+        On a server, this method calls `close`. On any other member, this method calls `leave`.
 
         A server remains a member of the cluster, because it is expected to restart.
         """
@@ -150,7 +153,10 @@ class Member(PublicObject):
         await self._live(self._core.close())
 
     async def _live(self, work: Coroutine[Any, Any, None], *, begins: bool = False) -> None:
-        """Start or stop the core, and release the I/O thread if nothing remains open."""
+        """Run `work`, a coroutine that starts or stops the core.
+
+        Afterwards, release the I/O thread if the core has no open sockets or files.
+        """
         engine = self._engine
         if engine is None or (engine.is_forked and not begins):  # the parent stops it
             work.close()
@@ -181,8 +187,8 @@ class Member(PublicObject):
     def _open_stream(self, open_: Callable[[], _Stream], empty: Callable[[], _Stream]) -> _Stream:
         """Open a stream. If the member has stopped, return a stream that raises when read.
 
-        The error is deferred because a read can yield to the event loop, so a retry loop cannot
-        starve other tasks.
+        The error is deferred to the read because a read can yield to the event loop. A caller that
+        reopens the stream in a loop therefore cannot starve other tasks.
         """
         try:
             return self._call(open_)
@@ -266,7 +272,9 @@ class Member(PublicObject):
         return await self._run(self._core.join(seeds))
 
     async def set_tags(self, tags: Mapping[str, str]) -> None:
-        """Replace all tags of this member. The new tags also apply after a restart.
+        """Replace all tags of this member.
+
+        The new tags also apply if you stop this object and start it again.
 
         Raises:
             Refused: The tags take more than 512 bytes.
@@ -283,7 +291,8 @@ class Member(PublicObject):
             advertise: `HOST` or `HOST:PORT`; None for the host's current address.
 
         Raises:
-            Refused: The new address is longer, and no longer fits in the metadata with the tags.
+            Refused: The new address and the tags together exceed the size limit of the member's
+                metadata.
         """
         await self._run(self._core.update_address(advertise))
 
@@ -354,7 +363,7 @@ class Member(PublicObject):
         """Return a consistent hash ring of the live members, which updates automatically.
 
         Look up keys with the ring's `owner` and `owners` methods. Ownership does not provide mutual
-        exclusion, because processes disagree while their member lists differ.
+        exclusion, because processes with different member lists can compute different owners.
 
         Args:
             tags: Include only members that have exactly these values for these tags.

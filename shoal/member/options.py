@@ -52,7 +52,10 @@ def read_address(argument: str, text: str, port: int = DEFAULT_PORT) -> Address:
 
 
 def read_advertised(text: str | None, port: int = DEFAULT_PORT) -> Address | None:
-    """Parse the address to announce. It must be an IP address: gossip carries no host names."""
+    """Parse the address to advertise.
+
+    The host must be an IP address, because gossip messages cannot contain host names.
+    """
     if text is None:
         return None
     host, port = read_address("advertise", text, port)
@@ -130,7 +133,7 @@ LEAVE_ROUNDS = 5
 
 
 def gossip_config(profile: Profile | memberlist.Config) -> memberlist.Config:
-    """Return the configuration of `memberlist`."""
+    """Return the `memberlist.Config` for a `profile` argument."""
     if isinstance(profile, memberlist.Config):
         return profile.changed(app_versions=SERF_VERSIONS)
     if profile not in PROFILES:

@@ -30,10 +30,10 @@ class _Layout(NamedTuple):
 class Ring(PublicObject):
     """Maps keys to live members; see `Member.ring`. This class is thread-safe.
 
-    When a member joins or leaves, only the keys that this member gains or loses change their owner.
-    Processes with the same member list agree on every owner. Member lists differ for a while after
-    a change, and during a partition, so ownership does not provide mutual exclusion. Use a lock if
-    you need mutual exclusion.
+    When a member joins or leaves, keys move only to or from that member. Processes with the same
+    member list agree on every owner. Member lists differ for a while after a change, and during a
+    partition, so ownership does not provide mutual exclusion. Use a lock if you need mutual
+    exclusion.
     """
 
     def __init__(self, members: Callable[[], tuple[Peer, ...]], tags: Mapping[str, str]) -> None:

@@ -71,11 +71,11 @@ def due(
 ) -> tuple[Address, ...]:
     """Return the seeds to contact in one search.
 
-    A member that is alone contacts all seeds. In a larger cluster, only a random few members
-    contact the seeds in each interval, because a thousand concurrent joins would flood a seed.
-    These members also skip a seed that is the IP address of a known member. If that member has
-    failed, another cluster may now use its address, so the state machine probes the address by
-    member name instead.
+    A member that is alone contacts all seeds. In a larger cluster, only a few randomly chosen
+    members contact the seeds in each interval, because a thousand concurrent joins would flood a
+    seed. These members skip any seed that is the IP address of a known member. If the known member
+    has failed, another cluster may now use its address. The state machine therefore probes that
+    address with the member's name instead of joining.
 
     Args:
         seeds: All seeds.

@@ -28,8 +28,8 @@ class Evictor(Generic[ConnectionT]):
 
     Args:
         is_over_limit: Returns whether there is a connection to evict.
-        candidates: Returns the connections to evict, each with the loop time since which it has
-            been waiting.
+        candidates: Returns the connections to evict. Each connection is paired with the event-loop
+            time at which the connection began to wait.
         close: Closes a connection, and removes it from the candidates.
     """
 
@@ -66,5 +66,8 @@ def files_max() -> int:
 
 
 def files_reserved(files: int) -> int:
-    """Return how many of `files` descriptors must not be used for incoming connections."""
+    """Return the number of file descriptors to reserve for uses other than inbound connections.
+
+    `files` is the maximum number of descriptors that the process may have open.
+    """
     return min(FILES_RESERVED, files // 2)

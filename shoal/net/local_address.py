@@ -62,9 +62,10 @@ OUTSIDE = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
 def own_host(family: socket.AddressFamily, towards: Iterable[str] = ()) -> str:
     """Return the address at which peers can reach a socket bound to a wildcard address.
 
-    The source address of the route to another member is preferred, because virtual machines may all
-    have the same address on their default route, and isolated networks have no default route. The
-    default route is the second choice, and the address of any interface is the last resort.
+    The first choice is the source address of the route to another member. The second choice is the
+    source address of the default route, and the last resort is the address of any interface. The
+    default route is not the first choice because isolated networks have none, and because several
+    virtual machines may use the same address on that route.
 
     Args:
         family: The socket's address family. IPv6 falls back to IPv4 if the host has no IPv6
@@ -97,7 +98,10 @@ def _source(family: int, to: tuple[str, int], *options: tuple[int, int, bytes]) 
 
 
 def _of_interfaces(family: int) -> Iterator[str]:
-    """Yield each interface's address, as the source address of a multicast packet."""
+    """Yield the address of each network interface.
+
+    Each address is the source address that the kernel selects for multicast on that interface.
+    """
     with suppress(OSError):
         for index, _ in socket.if_nameindex():
             if family == socket.AF_INET6:

@@ -230,7 +230,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     @property
     def _expects_others(self) -> bool:
-        """Whether any addresses of other members are known."""
+        """Whether this node has seeds, or has saved peer addresses from an earlier run."""
         return bool(self._discovery.seeds or (self._snapshot and self._snapshot.recovered.alive))
 
     async def _open_disk(self, directory: Path) -> None:
@@ -397,7 +397,7 @@ class NodeCore(CoordinationAPI, MemberCore):
                 await super().close()
 
     def _disk_failed(self, error: BaseException) -> None:
-        """Stop the server, because the contents of the disk are now unknown."""
+        """Stop the server after a failed disk write, which leaves the disk's contents unknown."""
         if self._freeing is not None:  # the next write failed, too
             return
         LOGGER.critical("%s: the disk failed, so the server stops: %s", self.name, error)
@@ -438,7 +438,10 @@ class NodeCore(CoordinationAPI, MemberCore):
                 return
 
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
-        """Fail all waiting calls with `reason`. Unless `wanted`, also halt the store server."""
+        """Fail all waiting calls with `reason`.
+
+        If the stop was not requested (`wanted` is false), also halt the store server.
+        """
         super()._end(reason, wanted=wanted)
         self._backend.end(f"the node has stopped: {reason}")
         if self._local_client is not None:
@@ -474,7 +477,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         return self._local_client
 
     def _on_output(self, output: object) -> None:
-        """Pass the store's effects to the server immediately; queue everything else."""
+        """Pass an output of the store to the `StoreServer` immediately; queue other outputs."""
         if isinstance(output, _FOR_SERVICE):
             if self._service is not None:  # the service is None while the node closes
                 self._service.take(output)

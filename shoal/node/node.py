@@ -142,11 +142,11 @@ class Node(Member, CoordinationAPI):
         return cast("NodeMachine", super().machine)
 
     async def status(self, *, timeout: float = 3.0) -> ClusterStatus:
-        """Return the cluster's `leader`, `voters` and `learners`, and whether it `has_quorum`.
+        """Return the cluster's status: its `leader`, `voters`, `learners` and `has_quorum`.
 
         Args:
-            timeout: Seconds to wait for a quorum. The request for a server's status, which follows,
-                has a separate timeout of the same length.
+            timeout: Seconds to wait for a quorum. The method then requests a server's status, and
+                waits up to `timeout` seconds again for the response.
         """
         return await self._run(self._backend.status(check_request_timeout(timeout)))
 
@@ -184,8 +184,8 @@ class _NodeStore(ShoalStore):
     """Sends a request by the route that needs the fewest switches between threads.
 
     Attributes:
-        own_client: The mailbox of the event loop that started the node, and a store client that
-            runs on that loop; None on a server. Other event loops have no client of their own,
+        own_client: A pair of a mailbox and a store client, both for the event loop that started the
+            node. The value is None on a server. Other event loops have no client of their own,
             because such a loop may stop without closing the client's connections.
     """
 
@@ -225,7 +225,7 @@ class _NodeStore(ShoalStore):
         return await self.run(super().send_write(request))
 
     def _serving(self) -> ThreadEngine | None:
-        """Return the local server's thread; None if this node is not a running server."""
+        """Return the engine that runs the local server; None if no local server is running."""
         engine = self._node._engine
         has_server = self._core.keeps_store and not self._core.has_ended
         return engine if has_server and isinstance(engine, ThreadEngine) else None
@@ -237,7 +237,7 @@ class _NodeStore(ShoalStore):
         return self._core.local_client.write(request, plain)
 
     def _client_here(self) -> StoreClient | None:
-        """Return the client of the running event loop, if it has one."""
+        """Return the store client that belongs to the running event loop; None if there is none."""
         engine = self._node._engine
         if self.own_client is None or engine is None or engine.is_forked:
             return None

@@ -2,8 +2,8 @@
 
 The server of that directory becomes the only voter, and its whole log is treated as committed. The
 cluster gets a new ID. A lost server that returns therefore belongs to a different cluster, and the
-old majority cannot serve alongside the new majority. Revisions continue above the revisions of the
-lost cluster; see `shoal.node.server.skipping`.
+old majority cannot serve alongside the new majority. New revisions are higher than all revisions of
+the lost cluster; see `shoal.node.server.skipping`.
 """
 
 from __future__ import annotations
@@ -119,7 +119,7 @@ def _using(directory: Path) -> Iterator[Path]:
 def _read(files: Files, path: Path) -> tuple[LogSummary, Stored]:
     """Return the summary and the contents of a store directory.
 
-    If the directory's log is empty and the directory has replaced a damaged directory, read the
+    If the directory is a replacement for a damaged directory and its log is still empty, read the
     damaged directory instead.
     """
     summary, stored = _summarise(files, path)
@@ -152,7 +152,10 @@ def _summarise(files: Files, path: Path) -> tuple[LogSummary, Stored]:
 
 
 def _salvage(files: Files, damage: WalDamaged) -> Stored:
-    """Return the readable part of a damaged log, or the oldest snapshot file if there is none."""
+    """Return the readable part of a damaged log.
+
+    If no part of the log is readable, fall back to the oldest snapshot file.
+    """
     stored, snapshots = salvage(files), snapshot_names(files.names())
     if stored.entries or stored.snapshot or not snapshots or isinstance(damage, SnapshotMissing):
         return stored

@@ -14,10 +14,10 @@ def above_lost_numbers(known: int) -> int:
     """Return a number above every revision or index that a lost cluster may have issued.
 
     `known` is the highest number that the lost cluster is known to have issued. The result is
-    normally the wall-clock time in microseconds. Adding a fixed amount instead would issue the same
-    numbers twice if one backup were restored twice. No cluster issues a million numbers per second,
-    so a revision never overtakes the clock. The result is below 2**53, so JSON parsers represent it
-    exactly.
+    normally the wall-clock time in microseconds. Adding a fixed amount to `known` would be unsafe,
+    because two restores of the same backup would then issue the same numbers. No cluster issues a
+    million numbers per second, so a revision never overtakes the clock. The result is below 2**53,
+    so JSON parsers represent it exactly.
     """
     clock = max(time.time_ns() // 1000, MARGIN)
     return clock if clock > known else known + MARGIN

@@ -124,7 +124,7 @@ def connect(
     user: str | None = None,
     password: str | None = None,
 ) -> Client:
-    """Return a client of a store, for `async with`. The client listens on no port.
+    """Return a client of a store, for use with `async with`. The client opens no listening port.
 
     Args:
         url: `shoal://HOST:PORT,...` with the gossip addresses of any members of a Shoal cluster,
@@ -133,8 +133,8 @@ def connect(
         timeout: Seconds after which a request fails.
         key: For `shoal://`: the cluster's encryption key.
         tls: Three PEM files: the certificate authority, the client's certificate, and its private
-            key. `etcds://` also accepts the CA file alone, and defaults to gRPC's list of public
-            CAs. `shoal://` also accepts an `ssl.SSLContext`.
+            key. For `etcds://`, you can pass only the CA file, or omit `tls` to trust gRPC's list
+            of public CAs. `shoal://` also accepts an `ssl.SSLContext`.
         user: For etcd: the user's name. The URL may contain the credentials instead:
             `etcd://USER:PASSWORD@...`.
         password: For etcd: the user's password.

@@ -103,11 +103,11 @@ class ShoalServers(ShoalStore, RemoteStore):
         return await self.run(super().send_write(request))
 
     async def skip_lost_revisions(self) -> list[str]:
-        """Advance the store's revision beyond every revision of a cluster that it replaces.
+        """Advance the store's revision beyond every revision that a lost cluster may have issued.
 
         Returns:
             The names of the servers that prevent the change, because they are unreachable or run a
-            release without this feature. Nothing has changed unless the list is empty.
+            release without this feature. The revision was advanced only if the list is empty.
         """
         client = self._running_client()
         await client.read(SKIP)  # waits for a leader
@@ -122,7 +122,7 @@ class ShoalServers(ShoalStore, RemoteStore):
         return sorted(each.name for each in servers.values())
 
     async def _discover(self, addresses: Sequence[Address]) -> list[Unreachable]:
-        """Fetch the server list from the first member that responds with a server.
+        """Fetch the server list from the first responding member that knows at least one server.
 
         Return an empty list on success, and otherwise the error for each address.
         """
@@ -163,7 +163,7 @@ class ShoalServers(ShoalStore, RemoteStore):
         return None
 
     async def _refresh(self) -> None:
-        """Refresh the server list regularly, because every initial server may be replaced."""
+        """Refresh the server list regularly, because servers may be replaced over time."""
         pause = AGAIN
         while True:
             await asyncio.sleep(pause)

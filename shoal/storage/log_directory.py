@@ -104,16 +104,17 @@ class LogDirectory(WalStorage):
 class Directory(Files):
     """An implementation of `raft.wal.Files` on a directory that one process uses at a time.
 
-    After a crash, a file may end with preallocated zeros, as it might after any crash that lost
-    unsynced data. After a clean close, files contain no preallocated zeros.
+    After a crash, a file may end with zeros from preallocated space. A crash that loses unsynced
+    data can leave such zeros even without preallocation. After a clean close, files contain no
+    preallocated zeros.
 
     Args:
         path: The directory; created if it doesn't exist.
 
     Raises:
         DirectoryInUse: Another process uses the directory.
-        OSError: The directory can't be created or opened. Every operation may raise this error.
-            `filename` names the file.
+        OSError: The directory can't be created or opened. Every operation may raise this error. The
+            error's `filename` attribute names the file.
         ValueError: An operation was called after `close`.
     """
 

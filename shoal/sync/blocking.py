@@ -100,7 +100,9 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         atexit.register(self._stop_at_exit)
 
     def stop(self) -> None:
-        """Stop as at the end of a `with` block: `close` a server, or else `leave` the cluster.
+        """Stop the member or node, as exiting a `with` block does.
+
+        On a server, this method calls `close`. On any other member, this method calls `leave`.
 
         A server remains a member of the cluster, because it is expected to restart.
         """
@@ -131,8 +133,8 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         """Suspend a daemon thread whose call failed because the program is exiting.
 
         Python stops daemon threads silently at exit, so the thread must not print a traceback
-        first. If the call failed because a `with` block has ended, the exit may be imminent, so the
-        thread sleeps for `EXIT_TIME` seconds.
+        first. If the call failed because a `with` block has ended, the program may be about to
+        exit. In that case, the thread sleeps for `EXIT_TIME` seconds.
         """
         if self._last_thread not in {0, get_ident()}:
             Event().wait()
@@ -156,7 +158,10 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
             raise
 
     def _clean_up(self, work: Coroutine[Any, Any, None]) -> bool:
-        """Run a coroutine, ignoring `timeout` blocks; return False if the object has stopped."""
+        """Run a cleanup coroutine without the time limit of any enclosing `timeout` block.
+
+        Return False if the asyncio object has already stopped.
+        """
         engine = self._engine
         if engine is None:
             work.close()
@@ -228,7 +233,7 @@ class Items(PublicObject, Generic[_T]):
         return await anext(self._items)
 
     def close(self) -> None:
-        """End the iteration, including for a waiting thread. Any thread may call this method."""
+        """End the iteration, and wake any waiting thread. Any thread may call this method."""
         self._items.close()
 
     def __enter__(self) -> Self:
@@ -239,7 +244,7 @@ class Items(PublicObject, Generic[_T]):
 
 
 def forwarded(name: str) -> Callable[..., None]:
-    """Return a method of `Items` that calls the same method of its stream."""
+    """Create a method for `Items` that forwards to the method `name` of the wrapped stream."""
 
     def method(items: Items[Any], *args: Any, **options: Any) -> None:
         getattr(items._items, name)(*args, **options)

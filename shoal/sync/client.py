@@ -61,7 +61,9 @@ def connect(
     user: str | None = None,
     password: str | None = None,
 ) -> Client:
-    """Return a blocking client of a store, for `with`; the arguments are as for `shoal.connect`.
+    """Return a blocking client of a store, for use in a `with` block.
+
+    The arguments are the same as for `shoal.connect`.
 
     Any thread may use the client. In a pre-fork application server, connect after the fork.
     """

@@ -107,7 +107,7 @@ class Lock(Acquirable[Hold]):
 
     @property
     def fencing(self) -> int:
-        """The fencing token of the hold; 0 before the first acquisition, or if the hold is lost."""
+        """The fencing token of the hold; 0 if the lock was never acquired or was lost."""
         acquisition = self._resource.current(threading.get_ident())
         return 0 if acquisition is None else acquisition.fencing
 

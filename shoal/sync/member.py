@@ -132,7 +132,9 @@ class MemberMethods(BlockingWrapper[_Original]):
         return self._run(self._original.join(seeds))
 
     def set_tags(self, tags: Mapping[str, str]) -> None:
-        """Replace all tags of this member. The new tags also apply after a restart.
+        """Replace all tags of this member.
+
+        The new tags also apply if you stop this object and start it again.
 
         Raises:
             Refused: The tags take more than 512 bytes.
@@ -149,7 +151,8 @@ class MemberMethods(BlockingWrapper[_Original]):
             advertise: `HOST` or `HOST:PORT`; None for the host's current address.
 
         Raises:
-            Refused: The new address is longer, and no longer fits in the metadata with the tags.
+            Refused: The new address and the tags together exceed the size limit of the member's
+                metadata.
         """
         self._run(self._original.update_address(advertise))
 
@@ -222,7 +225,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         """Return a consistent hash ring of the live members, which updates automatically.
 
         Look up keys with the ring's `owner` and `owners` methods. Ownership does not provide mutual
-        exclusion, because processes disagree while their member lists differ.
+        exclusion, because processes with different member lists can compute different owners.
 
         Args:
             tags: Include only members that have exactly these values for these tags.
@@ -240,16 +243,17 @@ class Member(MemberMethods[member.Member]):
             By default, a member that listens on `0.0.0.0` advertises the host's address, and
             updates the advertised address when the host's address changes.
         join: The seed members to contact, each as `HOST`, `HOST:PORT` or the `address` of a member.
-            The list may include this member. Each attempt resolves a host name to all of its
+            The list may include this member. Each join attempt resolves a host name to all of its
             addresses. Until a seed responds, this member forms a single-member cluster and keeps
             retrying.
-        tags: Names and values that describe this member to others, at most 512 bytes together.
+        tags: Key-value pairs that describe this member to other members. The total size is limited
+            to 512 bytes.
         key: The key that encrypts all traffic: 16, 24 or 32 bytes, or their base64 encoding as
             printed by `serf keygen`. All members need the same key.
         directory: The directory in which the member saves its peers' addresses, so that it can
             rejoin the cluster after a restart.
-        profile: The timing preset, which is `lan`, `wan` or `local` (all members on one host), or a
-            `memberlist.Config`.
+        profile: The name of a timing preset, or a `memberlist.Config`. The presets are `lan`, `wan`
+            and `local` (all members on one host).
         limits: The limits on events and queries. The default is Serf's limits, with times scaled to
             `profile`.
 

@@ -120,10 +120,10 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         return Replicated(self._original.replicated(name, cls)._caller, self._run)
 
     def status(self, *, timeout: float = 3.0) -> ClusterStatus:
-        """Return the cluster's `leader`, `voters` and `learners`, and whether it `has_quorum`.
+        """Return the cluster's status: its `leader`, `voters`, `learners` and `has_quorum`.
 
         Args:
-            timeout: Seconds to wait for a quorum. The request for a server's status, which follows,
-                has a separate timeout of the same length.
+            timeout: Seconds to wait for a quorum. The method then requests a server's status, and
+                waits up to `timeout` seconds again for the response.
         """
         return self._run(self._original.status(timeout=timeout))

@@ -102,7 +102,7 @@ class Queue(_Blocking[queue.Queue]):
 
         The job is deleted when the block ends normally. If the block raises an exception or the
         worker dies, the job becomes available again at its original position. If the claim on the
-        job is lost, the block ends with `LockLost`, as for a lock.
+        job is lost, the block ends with `LockLost`, as the block of a lost lock does.
 
         Args:
             timeout: Seconds to wait for a job before `LockTimeout` is raised; 0 for a single

@@ -164,7 +164,9 @@ class StoreMethods(BlockingWrapper[_Original]):
     def wait(
         self, command: Get | Range | Count | Keys, index: int, timeout: float = 60.0
     ) -> Result:
-        """Execute a read once its result may have changed, like Consul's blocking queries.
+        """Wait until the result of a read may have changed, and then execute the read.
+
+        This method is the equivalent of Consul's blocking queries.
 
         Args:
             command: The read command.
@@ -192,8 +194,8 @@ class StoreMethods(BlockingWrapper[_Original]):
         Args:
             name: The key that is locked.
             ttl: Seconds after which the lock of a dead holder is freed; at least 1.
-            value: The key's value while the lock is held. By default, an existing value is
-                unchanged, and a key that the lock creates has this node's name as its value.
+            value: The key's value while the lock is held. By default, an existing key keeps its
+                value. If the lock has to create the key, the default value is this node's name.
             timeout: Seconds to wait on entering a `with` block before `LockTimeout` is raised; 0
                 for a single attempt.
             shared: Whether to acquire a shared (read) lock, which several clients can hold
@@ -219,7 +221,7 @@ class StoreMethods(BlockingWrapper[_Original]):
         return Semaphore(self, self._original.semaphore(name, limit, ttl=ttl, timeout=timeout))
 
     def election(self, name: str, *, ttl: float = 5.0) -> Election:
-        """Return a leader election, with `lead`, `leader` and `observe`.
+        """Return a leader election, which has the methods `lead`, `leader` and `observe`.
 
         Args:
             name: The name of the election.
@@ -239,7 +241,7 @@ class StoreMethods(BlockingWrapper[_Original]):
         return Barrier(self, self._original.barrier(name, parties, ttl=ttl))
 
     def queue(self, name: str, *, ttl: float = 5.0) -> Queue:
-        """Return a work queue that delivers each job at least once, with `put` and `take`.
+        """Return a work queue that delivers each job at least once; see `Queue.put` and `take`.
 
         Args:
             name: The name of the queue. The queue uses the keys under `NAME/jobs/` and
@@ -273,7 +275,8 @@ class StoreMethods(BlockingWrapper[_Original]):
         Args:
             prefix: The prefix. The mapping's keys include it.
             decode: A function that converts a value, such as `json.loads`. If the function raises
-                an exception, the key is omitted, logged, and listed in `errors`.
+                an exception, the view omits the key, logs the failure, and lists the key in its
+                `errors` attribute.
         """
         return View(self, self._original.view(prefix, decode=decode))
 

@@ -2,8 +2,8 @@
 
 The client owns a Raft client session. A caller notices a leader change only as a delay. Retries are
 safe, because a command's serial number in the session prevents a second execution, and reads have
-no side effects. If a caller is cancelled, its command is either applied before any later command of
-this node, or never applied.
+no side effects. If a call is cancelled, its command may still be applied, but never after a later
+command from this node.
 
 Source: Raft dissertation 6.3 (sessions).
 """
@@ -114,7 +114,7 @@ class StoreClient:
 
     @property
     def clusters(self) -> frozenset[str]:
-        """The IDs of the bootstrapped clusters to which the live servers belong."""
+        """The cluster IDs that the live servers advertise, for bootstrapped clusters only."""
         tags = (known.server for known in self._servers().values() if known.is_alive)
         return frozenset(tag.cluster for tag in tags if tag.stage not in _BOOTSTRAPPING) - {""}
 
@@ -146,13 +146,15 @@ class StoreClient:
         on_done: Callable[[bytes], None],
         on_retry: Callable[[Coroutine[Any, Any, bytes]], None],
     ) -> Callable[[], None] | None:
-        """Start a write without a task, if a session and a connection to the leader are open.
+        """Send a write to the leader without creating an asyncio task.
+
+        The write is sent only if a session and a connection to the leader are already open.
 
         Args:
             request: The request, which has passed `check_size`.
             on_done: Called with the response if the first attempt succeeds.
-            on_retry: Called if the first attempt fails, with a coroutine that completes the write
-                as `write` would.
+            on_retry: Called if the first attempt fails. The argument is a coroutine that retries
+                the write in the same way as `write`.
 
         Returns:
             A function that abandons the write. The caller must also call that function after the
@@ -205,9 +207,9 @@ class StoreClient:
         return await self.write(request, timeout=until - self.clock.time())
 
     def _release(self, session: Session, serial: int) -> None:
-        """Free a command's serial number.
+        """Mark the command with this serial number as finished in its session.
 
-        Once the session's next command is applied, a delayed copy of the freed command can no
+        Once the session's next command is applied, a delayed copy of the finished command can no
         longer be executed.
         """
         session.answered(serial)
@@ -228,14 +230,19 @@ class StoreClient:
             session: The command's session.
             serial: The command's serial number in the session.
             entry: The command, as encoded by the session.
-            until: The deadline on `clock`. Once it has passed, `OutcomeUnknown` is raised.
+            until: The deadline, measured on `clock`. If no response arrives by the deadline,
+                `OutcomeUnknown` is raised.
         """
         return data_of(await self._write_entry(session, serial, entry, until, was_lost=True))
 
     async def _write_entry(
         self, session: Session, serial: int, entry: bytes, until: float, *, was_lost: bool = False
     ) -> Answer:
-        """Send a command and return the response, which is `Gone` only if it was not applied."""
+        """Send a command, and return the response.
+
+        If the session has ended, return `Gone` only if the command was certainly not applied. Raise
+        `OutcomeUnknown` if the command may have been applied.
+        """
         try:
             answer, is_lost = await self._send(RequestKind.WRITE, entry, until)
         except NoAnswer as error:
@@ -353,7 +360,10 @@ class StoreClient:
             return self._session
 
     async def _send(self, kind: RequestKind, data: bytes, until: float) -> tuple[Answer, bool]:
-        """Retry until a server responds; also return whether an earlier response was lost."""
+        """Send a request, and retry until a server responds.
+
+        Return the response, and whether an earlier attempt may have been executed.
+        """
         why, was_lost, server, since = "no server is known", False, "", inf
         # A request that is in flight at the deadline may still reach the server.
         with suppress(TimeoutError), self.clock.limit(until):
@@ -384,7 +394,10 @@ class StoreClient:
         raise NoAnswer(self._over or self._explained(why), sent=was_lost or bool(server))
 
     def _explained(self, why: str) -> str:
-        """Return the failure reason `why`, with any cause that the gossip state reveals."""
+        """Return the error message `why`, extended or replaced by a likely cause if one is known.
+
+        The cause is derived from gossip, for example that too few servers are alive.
+        """
         live = [known.server for known in self._servers().values() if known.is_alive]
         if not live:
             return f"{why} ({cause})" if (cause := self.why_alone()) else why
@@ -402,7 +415,7 @@ class StoreClient:
         return f"{server} can't be reached{where}: {reason or 'no answer'}"
 
     def _tell(self, why: str, since: float) -> None:
-        """Log the reason if a request has been waiting for a long time."""
+        """Log `why` if a request has been waiting for more than `TOLD_AFTER` seconds."""
         now = self.clock.time()
         if now - since > TOLD_AFTER and now - self._told_at > TOLD_EVERY:
             self._told_at = now

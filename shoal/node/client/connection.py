@@ -106,7 +106,7 @@ class ClientConnection(FramedConnection):
         """Send a request and return its response.
 
         Raises:
-            Unsent: The connection was never made.
+            Unsent: The connection could not be established, so the request was not sent.
             ConnectionError: The connection was lost.
         """
         if not self._is_open.done() or self._is_open.exception() is not None:
@@ -218,7 +218,7 @@ class ClientConnection(FramedConnection):
 
 
 def resolve(future: asyncio.Future[Answer], outcome: Answer | ConnectionError) -> None:
-    """Set the response or the error, unless the request was cancelled."""
+    """Set `outcome` as the future's result or exception, unless the future is already done."""
     if future.done():
         return
     if isinstance(outcome, ConnectionError):

@@ -47,7 +47,7 @@ class LeaderTracker:
         self._silent: dict[str, float] = {}
 
     def lose(self, server: str, began: float) -> None:
-        """Record the failure of an attempt that started at `began`."""
+        """Record that a request to `server`, sent at the time `began`, has failed."""
         self.leader = ""
         now = self._clock.time()
         if now - began > SILENT_AFTER:
@@ -56,8 +56,8 @@ class LeaderTracker:
     def choose(self, kind: RequestKind, last: str) -> str:
         """Return the server to contact; "" if none is known.
 
-        A read goes to the local server, unless the previous attempt went there. Any other request
-        goes to the leader, or to a random server if the leader is unknown.
+        A read goes to the local server, unless the previous attempt already used the local server.
+        Any other request goes to the leader, or to a random server if the leader is unknown.
 
         Args:
             kind: The kind of the request.

@@ -1,4 +1,4 @@
-"""A fast path to the local server that needs no task or timer per request.
+"""A fast path for requests to the local server, without an asyncio task or timer per request.
 
 The leader executes a write itself, and a follower forwards the write on its open connection to the
 leader. Requests that need a new connection, a new session or a retry run as tasks of `StoreClient`.
@@ -33,7 +33,7 @@ Pending: TypeAlias = PendingRequest[T] | asyncio.Task[T]
 
 
 class LocalClient:
-    """Submits the requests of a server's clients to that server.
+    """Submits client requests to the server that runs in this process.
 
     Args:
         client: Handles the requests that the local server cannot complete.

@@ -25,7 +25,7 @@ Decode: TypeAlias = Callable[[Outcome], T]
 
 
 def plain(outcome: Outcome) -> bytes:
-    """Return the response, or raise the error."""
+    """Return `outcome` if it is a response, or raise `outcome` if it is an error."""
     if isinstance(outcome, ShoalError):
         raise outcome
     return outcome

@@ -27,7 +27,7 @@ NO_HISTORY: Final = Done(encode_watch_response(WatchResponse((), None)))
 async def find_history(
     servers: Callable[[], Mapping[str, ServerInfo]], ask: Callable[[str], Awaitable[Answer]]
 ) -> Answer:
-    """Query each server, and return the first response that is not `NO_HISTORY` or `Retry`.
+    """Query the servers, and return the first response other than `NO_HISTORY` or `Retry`.
 
     Args:
         servers: Returns the known servers by their IDs.
@@ -35,10 +35,10 @@ async def find_history(
             respond.
 
     Returns:
-        That response, or `NO_HISTORY` if every server lacks the changes or stays unresponsive for
-        `SEARCH_TIME` seconds. Once a server has returned `NO_HISTORY`, only servers of the same
-        cluster are queried. After a recovery, the search therefore does not wait for the servers of
-        the old cluster.
+        The first such response. The result is `NO_HISTORY` if every server either lacks the changes
+        or stays unresponsive for `SEARCH_TIME` seconds. Once a server has returned `NO_HISTORY`,
+        only servers of the same cluster are queried. After a recovery, the search therefore does
+        not wait for the servers of the old cluster.
     """
     now = asyncio.get_running_loop().time
     silent_until = now() + SEARCH_TIME

@@ -3,34 +3,34 @@
 Given the state of Raft and of gossip, the autopilot returns the next change, or None.
 
 - A live server that is not in the configuration becomes a learner.
-- A learner that has caught up is promoted, if `Replica.may_vote` allows it. The learner replaces a
-  dead voter if there is one, preferably the voter for the same member's previous disk. The
-  promotion waits until every voter has either responded or been declared dead, so that a
-  replacement does not increase the number of voters.
+- A learner that has caught up is promoted, if `Replica.may_vote` allows it. If a voter is dead, the
+  learner replaces that voter. The preferred voter to replace is the server ID that the same member
+  had with its previous disk. The promotion waits until every voter has either responded or been
+  declared dead, so that a replacement does not increase the number of voters.
 - A server whose disk has lost entries, for example because an old copy was restored, is demoted to
   a learner. The server is promoted again once it has the whole log.
-- A server that has left is removed, and so is a dead learner. The server of a lost disk is removed
-  once the same member votes with a new disk.
+- A server that has left is removed, and so is a dead learner. If a member has lost its disk, its
+  old server ID is removed once the member is a voter under a new ID.
 
-A server is identified by its disk, not by its name. The server ID contains the random ID of its
-log. A member that has lost its disk is therefore a new server that has never voted. Until a
-majority of the old voters has committed the replacement, the old ID is treated as a voter that is
+A server is identified by its disk, not by its name. A server's ID contains the random ID of the
+server's log. A member that has lost its disk is therefore a new server that has never voted. Until
+a majority of the old voters has committed the replacement, the old ID is treated as a voter that is
 down. The new server does not vote before it has the log. Every majority that can elect a leader
 thus still has each committed entry on at least one disk.
 
 Gossip no longer lists the server ID of a lost disk, because the member now advertises a new ID. A
 server that gossip does not list is considered dead if it also does not respond to Raft messages.
-This rule also covers servers whose members gossip has reaped.
+This rule also covers a server whose member has been reaped from the member list.
 
 A dead server without a replacement remains a voter, because the server may return and its removal
-would reduce the cluster's fault tolerance. The exception is an even number of voters, four or more.
-A dead voter is then removed, because one voter fewer tolerates the same number of failures. An even
-number arises when a replacement was promoted before the server was known to be dead.
+would reduce the cluster's fault tolerance. However, a dead voter is removed if the number of voters
+is even and at least four, because the smaller configuration tolerates the same number of failures.
+The number becomes even if a replacement is promoted before the old server is known to be dead.
 
-With a `Roster`, the operator decides instead. Only servers that the roster names as voters are
-promoted. A dead voter stays until the roster changes or the same member returns with a new disk. A
-voter that the roster no longer names is demoted or removed as soon as a majority of the remaining
-voters is reachable.
+If a `Roster` is given, the operator decides which servers vote. Only servers that the roster names
+as voters are promoted. A dead voter stays until the roster changes or the same member returns with
+a new disk. A voter that the roster no longer names is demoted or removed as soon as a majority of
+the remaining voters is reachable.
 
 Source: Raft dissertation 4.2; Consul's autopilot, which removes dead servers immediately.
 """
@@ -62,7 +62,7 @@ class Autopilot:
         cluster: The cluster's ID.
         election_timeout: Raft's election timeout, in seconds.
         may_vote: See `Replica.may_vote`.
-        roster: The operator's decisions; None if the autopilot decides.
+        roster: The operator's decisions about which servers vote; None if the autopilot decides.
     """
 
     def __init__(
@@ -143,7 +143,11 @@ class Autopilot:
         return {status.id, *recent}
 
     def _may_join(self, known: ServerInfo) -> bool:
-        """Return whether a server is alive, is active in Raft, and is in no other cluster."""
+        """Return whether a server may be added to the Raft configuration.
+
+        The server must be alive, must have passed its clone check, and must not belong to another
+        cluster.
+        """
         server = known.server
         is_ours = server.stage in (Stage.NEW, Stage.PLEDGED) or server.cluster == self._cluster
         return known.is_alive and server.stage is not Stage.LOOKING and is_ours
@@ -190,7 +194,10 @@ class Autopilot:
         return None
 
     def _regressed(self, status: Status, servers: Mapping[str, ServerInfo]) -> str | None:
-        """Return a voter whose log has regressed, if a quorum remains without it."""
+        """Return a voter that has lost log entries and can be demoted safely, or None.
+
+        The demotion is safe if a majority of the remaining voters is reachable.
+        """
         voters = set(status.configuration.voters)
         reachable = self._reachable(status)
         for id_ in sorted((reachable - {status.id}) & voters & servers.keys()):

@@ -1,28 +1,32 @@
 """The bootstrap protocol, by which new servers agree to form exactly one cluster.
 
-The rules use neither time nor the network. Each server reads the gossip tags of all other servers
-and derives its next state. The server persists that state before advertising it in its own tag.
+The functions in this module read no clock and do no network I/O. Each server reads the gossip tags
+of all other servers and derives its next state. The server persists that state before advertising
+it in its own tag.
 
 Servers that have discovered each other promise to bootstrap a cluster together. When every server
 in the set has made the same promise, each starts Raft with exactly that configuration, and a
-majority elects the first leader. If a server appears or disappears before then, the servers promise
-again with a higher ballot. Three rules ensure that no server is part of two clusters:
+majority elects the first leader. If a server appears or disappears before all promises match, the
+servers make a new promise with a higher ballot number. Three rules ensure that no server is part of
+two clusters:
 
-1. A server's ballots only increase, and it makes no promise after it has started to bootstrap.
-2. A cluster is bootstrapped only if every server in its set has made that promise. A server returns
-   to an earlier promise only if each later promise includes a server that is already bootstrapping
-   the earlier cluster.
-3. A new promise must include a majority of the set of each of the server's earlier promises.
+1. A server's ballot numbers only increase. A server makes no new promise after it has started to
+   bootstrap.
+2. A cluster is bootstrapped only if each of its initial voters has promised to bootstrap that
+   cluster. A server may act on one of its earlier promises in only one case: each of its later
+   promises names a server that is already bootstrapping the earlier cluster.
+3. For each of a server's earlier promises, a new promise must name a majority of the servers that
+   the earlier promise named.
 
-Proof: assume that two clusters with a common server both elect a leader, and call the cluster with
-    the lower ballot the first. The common servers made both promises (rule 2), in ballot order
-    (rule 1). No common server returned to the first promise, because every server of the second
-    cluster made the second promise. No common server therefore started to bootstrap the first
-    cluster. The common servers are a majority of the first cluster (rule 3), so that cluster cannot
-    have elected a leader.
+Proof: assume that two clusters with a common server both elect a leader. Let the first cluster be
+the cluster with the lower ballot number. The common servers made both promises (rule 2), in ballot
+order (rule 1). No common server returned to the first promise, because every server of the second
+cluster made the second promise. No common server therefore started to bootstrap the first cluster.
+The common servers are a majority of the first cluster (rule 3), so the first cluster cannot have
+elected a leader.
 
-Two disjoint sets that have not discovered each other can each form a cluster, so `expect` must be
-more than half of the servers that are started.
+Two disjoint sets of servers that have not discovered each other can each form a cluster, so
+`expect` must be more than half of the servers that are started.
 
 A server may also be configured to bootstrap with only a majority of `expect` servers, as etcd and
 ZooKeeper do. The three rules do not depend on the size of a set, and any two majorities of `expect`
@@ -46,7 +50,8 @@ class Promise:
     """A server's promise to bootstrap a cluster with exactly these servers.
 
     Attributes:
-        ballot: The ballot number, which is higher than in all earlier promises of the server.
+        ballot: The ballot number, which is higher than the ballot number of each earlier promise by
+            the same server.
         servers: The sorted IDs of the initial voters, including this server.
     """
 
@@ -143,8 +148,8 @@ def is_bootstrapped(servers: Mapping[str, ServerInfo]) -> bool:
 def is_stuck(memory: BootstrapState, expect: int, servers: Mapping[str, ServerInfo]) -> bool:
     """Return whether bootstrap is blocked by missing servers of an earlier promise.
 
-    Bootstrap is blocked if at least `expect` servers are alive, but the live servers do not include
-    a majority of the servers named in that promise.
+    The result is True if at least `expect` servers are alive, but they do not include a majority of
+    the servers that an earlier promise names.
     """
     present = _present(expect, servers)
     return (
@@ -155,7 +160,7 @@ def is_stuck(memory: BootstrapState, expect: int, servers: Mapping[str, ServerIn
 
 
 def _complete(memory: BootstrapState, servers: Mapping[str, ServerInfo]) -> Promise | None:
-    """Return the promise that every server in its set has made, or None."""
+    """Return the promise that all of its named servers have made; None if there is none."""
     last = memory.pledge
     if last is None:
         return None
@@ -212,7 +217,7 @@ def _present(expect: int, servers: Mapping[str, ServerInfo]) -> tuple[str, ...]:
 
 
 def _takes_along_majorities(memory: BootstrapState, present: tuple[str, ...]) -> bool:
-    """Return whether `present` includes a majority of the set of each earlier promise."""
+    """Return whether `present` includes a majority of the servers in each earlier promise."""
     return all(
         2 * len(set(pledge.servers) & set(present)) > len(pledge.servers)
         for pledge in memory.pledges

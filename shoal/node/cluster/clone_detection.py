@@ -3,18 +3,19 @@
 A server's ID comes from its log, so a copied directory has the same ID. Both servers would vote and
 acknowledge entries under one ID, which violates Raft's safety. Two rules prevent this:
 
-1. A server with existing data checks for clones first. It advertises `Stage.LOOKING`, and stays
-   inactive in Raft until its first join attempt has finished.
+1. A server that starts with existing data first checks for clones. The server advertises
+   `Stage.LOOKING`, and stays inactive in Raft until its first join attempt has finished.
 2. A server that sees another live, active member with its own ID becomes inactive immediately and
    pings that member. If the member responds, one of the disks is a copy, and the server stays
-   inactive for the life of the process. If the member is declared dead, the server resumes, because
-   its disk was only moved or its member was renamed.
+   inactive for the life of the process. If the other member is declared dead, the server becomes
+   active again. In that case the disk was not copied: the disk was moved, or the server's member
+   was renamed.
 
 A copy that joins a running cluster therefore stays inactive. The original server continues, because
 it ignores members in `Stage.LOOKING`. If both servers were active before their networks were
-connected, both stop. The two servers may have acknowledged different entries, and only an operator
-can choose between them. If the copy also has the same member name, Serf's name conflict vote
-decides which member continues.
+connected, both servers become inactive. The two servers may have acknowledged different entries,
+and only an operator can choose between them. If the copy also has the same member name, Serf's name
+conflict vote decides which member continues.
 """
 
 from __future__ import annotations

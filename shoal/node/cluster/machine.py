@@ -1,8 +1,8 @@
 """A member and its replicated store, combined into one state machine.
 
 `NodeMachine` is a `SerfAgent` that also owns a `ReplicatedStore`. It makes the decisions that
-involve both gossip and Raft. It decides when to bootstrap a cluster, which servers' Raft messages
-to accept, which servers vote, and which address each server has.
+involve both gossip and Raft. `NodeMachine` decides when to bootstrap a cluster, which servers' Raft
+messages to accept, which servers vote, and which address each server has.
 
 A driver or simulator runs a `NodeMachine` through the same sans-I/O interface as a `SerfAgent`, and
 `poll` returns the outputs of both the agent and the store. A caller may pass inputs for the store
@@ -64,8 +64,9 @@ class ServerOptions:
         takes_tls: Whether the port accepts encrypted connections.
         has_objects: Whether the server runs replicated objects.
         roster: The operator's decisions about which servers vote; None if the autopilot decides.
-        majority_after: Seconds after startup after which a majority of `expect` servers is enough
-            to bootstrap a cluster; None to wait for all `expect` servers.
+        majority_after: Seconds to wait after startup for all `expect` servers. After this time, a
+            majority of `expect` servers is enough to bootstrap a cluster. None waits indefinitely
+            for all `expect` servers.
     """
 
     memory: BootstrapState
@@ -230,7 +231,8 @@ class NodeMachine(SerfAgent):
         """Return whether to accept Raft messages from a server of the given cluster.
 
         If this server has no cluster yet, it joins the given cluster, provided that the cluster has
-        had a leader. This method still returns False until the cluster ID has been persisted.
+        had a leader. In that case, this method returns False until the cluster ID has been
+        persisted.
         """
         self._advance(now)
         memory, known = self._memory, self.servers.get(server)
@@ -246,7 +248,10 @@ class NodeMachine(SerfAgent):
         return False
 
     def connected(self, server: str, now: float) -> None:
-        """Handle a connection from a server. If gossip lists it as not alive, try to rejoin it."""
+        """Handle an inbound connection from another server.
+
+        If gossip lists that server as failed or left, try to contact its member again.
+        """
         known = self.servers.get(server)
         if not self._advance(now) or known is None or known.is_alive:
             return
@@ -290,8 +295,8 @@ class NodeMachine(SerfAgent):
     def hand_over(self, now: float) -> None:
         """If this server is the leader, transfer leadership before the server stops.
 
-        Otherwise the other servers would wait for an election timeout, and in a cluster of two the
-        remaining server could never be elected.
+        Without the transfer, the other servers would wait for an election timeout. In a two-server
+        cluster, the remaining server could never be elected.
         """
         store = self.store
         if (
@@ -328,7 +333,7 @@ class NodeMachine(SerfAgent):
         super()._from_events(output)
 
     def _from_membership(self, output: memberlist.Output) -> None:
-        """Handle the end of a join, and ping responses from a member with this server's ID."""
+        """Handle a finished join, or a ping response from a member with this server's ID."""
         match output:
             case JoinFinished():
                 self._clone_detector.ended()
@@ -362,7 +367,11 @@ class NodeMachine(SerfAgent):
         self._outputs.append(SaveBootstrapState(self._memory_count, memory))
 
     def _enter(self, now: float) -> None:
-        """Start Raft, either as an initial voter or by waiting for the leader."""
+        """Start to participate in the cluster.
+
+        An initial voter with an empty log bootstraps Raft. Any other server continues from its
+        existing log, or waits for entries from the leader.
+        """
         memory, store = self._memory, self.store
         assert memory is not None
         assert store is not None

@@ -12,7 +12,7 @@ class SaveBootstrapState:
     """An effect: write `memory` to the disk, then call `bootstrap_state_saved(number)`.
 
     Attributes:
-        number: The argument of `bootstrap_state_saved`.
+        number: The value to pass to `bootstrap_state_saved` when the write is durable.
         memory: The new state, which replaces the previous one.
     """
 

@@ -62,10 +62,13 @@ class Reconciler:
                 yield ClusterForeign(known.name, server.cluster)
 
     def _hurry_election(self, servers: Mapping[str, ServerInfo], now: float) -> None:
-        """Campaign immediately after a bootstrap or restart, if this is the first live voter by ID.
+        """Start an election immediately after a bootstrap or a restart.
+
+        Only the live voter with the lowest ID starts this election, and only if a majority of the
+        voters is alive.
 
         Gossip discovers the live servers before Raft's election timers expire. If this election
-        fails, the timers start the next one.
+        fails, Raft's election timers start the next election.
         """
         store = self._store
         if store.raft.role is not raft.Role.FOLLOWER:

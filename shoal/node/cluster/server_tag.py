@@ -143,7 +143,10 @@ class ServerInfo(NamedTuple):
 
     @property
     def rank(self) -> int:
-        """The precedence among members with the same server ID; the highest rank wins."""
+        """The member's priority if several members advertise the same server ID.
+
+        `known_servers` selects the member with the highest rank.
+        """
         return self.is_alive + (self.is_alive and self.server.stage is not Stage.LOOKING)
 
 

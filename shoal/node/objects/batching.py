@@ -1,8 +1,8 @@
 """Combines concurrent calls of one method into one log entry.
 
-Most of a call's cost arises once per log entry: in the session table, in Raft, in the store and in
-switches between threads. A batch consists of the calls made in one event-loop iteration, so no call
-waits for a timer.
+Most of the overhead is per log entry, not per call. That overhead comes from the session table,
+Raft, the store and thread switches. A batch consists of the calls made in one event-loop iteration,
+so no call waits for a timer.
 """
 
 from __future__ import annotations

@@ -39,8 +39,8 @@ def writes(method: Any = None, /, *, raises: Raises = ()) -> Any:
 
     Args:
         method: The method, when the decorator is used without arguments.
-        raises: Application exception classes that are raised at the caller with their own type,
-            instead of as `MethodFailed`.
+        raises: The application's exception classes that the method may raise. The caller receives
+            these exceptions with their original type, instead of as `MethodFailed`.
     """
     return _decorate(method, raises, is_write=True)
 
@@ -54,8 +54,8 @@ def reads(method: Any = None, /, *, raises: Raises = ()) -> Any:
 
     Args:
         method: The method, when the decorator is used without arguments.
-        raises: Application exception classes that are raised at the caller with their own type,
-            instead of as `MethodFailed`.
+        raises: The application's exception classes that the method may raise. The caller receives
+            these exceptions with their original type, instead of as `MethodFailed`.
     """
     return _decorate(method, raises, is_write=False)
 

@@ -17,7 +17,11 @@ _SIZE_MAX: Final = 1 << 16
 
 
 class _Raised(msgspec.Struct, array_like=True):
-    """An encoded exception. `declared` names its nearest base class in `raises=`, or is ""."""
+    """An encoded exception.
+
+    `declared` is the name of the exception's nearest base class that is listed in `raises=`.
+    `declared` is "" if no base class is listed.
+    """
 
     type_name: str
     message: str
@@ -32,7 +36,10 @@ def type_name(kind: type) -> str:
 
 
 def encode_exception(error: BaseException, declared: Sequence[type[Exception]]) -> bytes:
-    """Encode an exception. If its arguments cannot be encoded, its message replaces them."""
+    """Encode an exception.
+
+    If the exception's arguments cannot be encoded, its message is encoded instead.
+    """
     message = "(the exception has no text)"
     with suppress(Exception):
         message = str(error)[:_SIZE_MAX].encode(errors="backslashreplace").decode()
@@ -85,7 +92,10 @@ def _hashable(value: Any) -> Any:
 
 
 def _rebuild(kind: type[Exception], arguments: list[Any], attributes: dict[str, Any]) -> Exception:
-    """Create an exception without its `__init__`, whose parameters may differ from its `args`."""
+    """Create an exception without calling its `__init__`.
+
+    The parameters of `__init__` may differ from the values in the exception's `args`.
+    """
     error = kind.__new__(kind, *arguments)
     object.__setattr__(error, "args", tuple(arguments))
     hints: dict[str, Any] = {}

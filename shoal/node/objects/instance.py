@@ -40,7 +40,11 @@ CommandId: TypeAlias = tuple[int, int]
 
 
 class Entry(NamedTuple):
-    """A log entry for an object; `command` is (0, 0) for the entries of a divergence check."""
+    """A log entry for a replicated object.
+
+    `command` is (0, 0) if the entry belongs to a divergence check, in which the servers compare
+    checksums of the object's state.
+    """
 
     position: int
     command: CommandId
@@ -96,7 +100,7 @@ class Instance:
         self.definition, self.problem = definition, ""
 
     def restore(self, header: Header, state: memoryview) -> None:
-        """Replace the copy with a snapshot."""
+        """Replace the state of this copy with the state from a snapshot."""
         self._value: Any = None
         self._encoded: memoryview | None = state
         self._version, self._time, self._history = header.version, header.time, header.history
@@ -249,7 +253,8 @@ class Instance:
         """Return the header and the pieces of a snapshot, or None if the state cannot be encoded.
 
         Args:
-            retained: The commands whose clients may still retry. Other results are dropped.
+            retained: The commands whose clients may still retry. The stored results of all other
+                commands are discarded.
         """
         for command in self._results.keys() - retained:
             del self._results[command]

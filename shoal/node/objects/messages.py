@@ -3,9 +3,10 @@
     request    `PREFIX`, kind (1 byte), time (8 bytes), seed (8 bytes), a MessagePack body
     response   kind (1 byte), data
 
-No command of `kvstore` begins with `PREFIX`, so the store of every version rejects these entries in
-the same way. Only a leader turns a `CALL` into a `COMMAND`, after it has verified that all voters
-have the method. A version 0.1 leader appends the `CALL` unchanged, and no server executes it.
+No command of `kvstore` begins with `PREFIX`, so the key-value store rejects these entries in the
+same way in every Shoal version. Only a leader turns a `CALL` into a `COMMAND`, after it has
+verified that all voters have the method. A version 0.1 leader appends the `CALL` unchanged, and no
+server executes it.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ _DECODER: Final = msgspec.msgpack.Decoder(Body)
 
 
 def encode(kind: bytes, body: Body) -> bytes:
-    """Return a request or an entry, with room for the leader's time and seed."""
+    """Encode a request or an entry, with placeholders for the leader's time and seed."""
     return kind + bytes(STAMP.size) + msgspec.msgpack.encode(body)
 
 
@@ -74,12 +75,15 @@ def decode(request: bytes) -> Body | None:
 
 
 def join_responses(responses: list[bytes]) -> bytes:
-    """Return the response to a request with one or more calls."""
+    """Combine the responses to the calls of one request into a single response."""
     return responses[0] if len(responses) == 1 else BATCH + msgspec.msgpack.encode(responses)
 
 
 def split_response(response: bytes, calls: int) -> list[bytes]:
-    """Return the response to each call in a request. A rejection applies to all calls."""
+    """Split the response to a request into one response for each call.
+
+    If the whole request was rejected, every call receives the same rejection.
+    """
     if response.startswith(BATCH):
         return msgspec.msgpack.decode(response[1:], type=list[bytes])
     return [response] * calls

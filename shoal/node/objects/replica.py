@@ -106,7 +106,11 @@ class ObjectReplica(Replica):
         self.schedule(name, partial(self.instance(name).apply, entry, body))
 
     def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
-        """Apply a command to the store, with an equivalent fast path for object commands."""
+        """Apply a command to the store.
+
+        The store rejects every object command, so a fast path produces that rejection without
+        decoding the command.
+        """
         if milliseconds is None or milliseconds > TIME_MAX or not data.startswith(messages.COMMAND):
             return super()._change(index, data, milliseconds)
         store = self.store
@@ -114,7 +118,10 @@ class ObjectReplica(Replica):
         return _REJECTION
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002
-        """Return whether a server has every object that is in use and that some server runs."""
+        """Return whether a server has a working copy of every object that is in use.
+
+        An object is ignored if no server has a working copy of that object.
+        """
         store = self.store
         names = keys_under(store, IN_USE)
         if names and read_manifest(store, server) is None:
@@ -135,7 +142,10 @@ class ObjectReplica(Replica):
 
     @property
     def snapshot_cost(self) -> int:
-        """The cost of a snapshot, expressed as an equivalent number of keys."""
+        """An estimate of the work needed to write a snapshot, measured in keys.
+
+        Every `_BYTES_PER_KEY` bytes of object state count as one key.
+        """
         return super().snapshot_cost + self._size // _BYTES_PER_KEY
 
     def snapshot_pieces(self) -> Iterator[bytes]:
@@ -206,7 +216,7 @@ def _sized(data: bytes) -> bytes:
 
 
 def _regrouped(pieces: list[Any]) -> Iterator[bytes]:
-    """Yield chunks of about `_PIECE_BYTES` bytes, and free the input chunks."""
+    """Yield the data of `pieces` in chunks of about `_PIECE_BYTES` bytes, emptying `pieces`."""
     group = bytearray()
     pieces.reverse()
     while pieces:

@@ -57,7 +57,8 @@ class ObjectService:
         machine: The node's state machine, whose replica must be an `ObjectReplica`.
         definitions: The classes by object name.
         write: Applies a store command through the leader.
-        schedule_flush: Schedules the handling of the store's outputs, and a call of `flush`.
+        schedule_flush: A function that schedules the server's next flush, which handles the store's
+            outputs and calls this service's `flush`.
 
     Attributes:
         check_interval: Minimum number of seconds between two divergence checks of an object.
@@ -246,7 +247,11 @@ class ObjectService:
             self._ask(call.name, finish, lambda: Done(instance.read(call)))
 
     def _redirect(self, call: Body, reply: Reply, answer: Answer) -> None:
-        """Deliver a read's response, or redirect the read if only other servers have the method."""
+        """Deliver the response to a read.
+
+        If this server lacks the method but another live server has it, redirect the client to that
+        server instead.
+        """
         if type(answer) is Done and answer.result.startswith(messages.NOT_DEPLOYED):
             reason = f"on server {self._machine.name}, {answer.result[1:].decode()}"
             answer = _not_deployed(reason)

@@ -100,7 +100,10 @@ class _Shape:
 
 
 class StateCodec:
-    """The codec of a class's state, which is its annotated attributes or a custom snapshot.
+    """Encodes and decodes the state of a class's instances.
+
+    The state consists of the class's annotated attributes, or of a custom snapshot that the class
+    provides.
 
     Attributes:
         version: The class's `snapshot_version`.
@@ -242,7 +245,7 @@ def _frames(data: memoryview) -> _Frames:
 
 
 class _Part(NamedTuple):
-    """A frame, and its value as a server that restores the snapshot will see it."""
+    """An encoded frame, and the value that decoding the frame produces."""
 
     kind: int
     frame: bytes
@@ -315,7 +318,7 @@ def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:
 
 
 def canonical(value: Any) -> bytes:
-    """Return bytes that are equal for equal values in all processes."""
+    """Return a canonical encoding of `value`: equal values give equal bytes in every process."""
     try:
         return _SORTING.encode(value)
     except TypeError:  # keys or elements that msgspec cannot sort

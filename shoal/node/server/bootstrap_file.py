@@ -99,7 +99,7 @@ def decode_bootstrap_state(data: bytes) -> BootstrapState:
 def _newest(first: list[BootstrapState], copy: list[BootstrapState]) -> list[BootstrapState]:
     """Return the states of the more recent of the two files, without duplicates.
 
-    A server never returns to an earlier state, so a duplicate can come only from a repair.
+    A server never writes the same state twice, except when it repairs one file from the other.
     """
     return list(dict.fromkeys(copy if not first or first[-1] in copy else first))
 

@@ -58,13 +58,16 @@ class Host(Protocol):
         """Return an error response if a request is denied; None if the request is allowed."""
 
     def cover(self, kind: int, answer: Answer) -> Answer:
-        """Return a response without the data that a remote client is not permitted to see."""
+        """Return `answer` after removing any data that a remote client is not permitted to see."""
 
     def submit(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
-        """Start a request and return its number, for `forget`. `reply` is called once."""
+        """Start a request, and return a request number that can be passed to `forget`.
+
+        `reply` is called once with the response.
+        """
 
     def forget(self, number: int) -> None:
-        """Drop the request that `submit` returned `number` for."""
+        """Abandon a request. `number` is the value that `submit` returned."""
 
 
 class InboundConnection(FramedConnection):
@@ -142,7 +145,10 @@ class InboundConnection(FramedConnection):
             self._limit_frame()
 
     def _limit_frame(self) -> None:
-        """Set a deadline for each incomplete frame, and report its size to the limiter."""
+        """Set the deadline for receiving the rest of an incomplete frame.
+
+        Also report the number of buffered bytes to the connection limiter.
+        """
         size, gathered = self._parser.waiting, self._parser.gathered
         if not size:
             self._close_in(None)
@@ -155,7 +161,7 @@ class InboundConnection(FramedConnection):
         return self.session is not None and self._epoch != self._server.security.epoch
 
     def check(self) -> None:
-        """Close a plaintext connection that would no longer be accepted."""
+        """Close this connection if it is plaintext and the TLS policy no longer allows that."""
         greeting, security = self._greeting, self._server.security
         if self.session is None and greeting and not security.admits_plain(greeting, self.host):
             self.close()

@@ -1,9 +1,10 @@
 """Rewrites concurrent increments of a counter so that each succeeds on its first attempt.
 
 An increment is a compare-and-swap whose condition contains the counter value that the client
-expects. Before the leader proposes an increment, it replaces that value with the value that the
-entries already in its log will produce. The entry remains a compare-and-swap, so a wrong prediction
-only costs another attempt, and servers of every version apply the entry identically.
+expects. Before proposing an increment, the leader predicts the counter's value after all entries
+that are already in its log. The leader replaces the client's expected value with that prediction.
+The entry remains a compare-and-swap, so a wrong prediction only costs another attempt. Servers of
+every version apply the entry identically.
 """
 
 from __future__ import annotations

@@ -1,4 +1,6 @@
-"""Queues for version 0.1 lock clients, which wait at a server instead of in the store.
+"""Wait queues for the locks of version 0.1 clients.
+
+These queues are in a server's memory, because version 0.1 clients write no tickets to the store.
 
 When a lock becomes free, only the first waiter is notified. Otherwise each release would make every
 waiter write to the log, and all but one of those writes would fail.
@@ -65,7 +67,7 @@ class LockQueues:
         The client is notified when it may try to acquire the lock.
 
         Args:
-            look: The read of the lock's key.
+            look: The command that reads the lock's key.
             index: The `index` of a response that showed the lock as held.
             actor: The identity for access control.
             reply: Called with the key's state when the client is notified.

@@ -1,7 +1,8 @@
 """Writes a server's log on a dedicated thread, with one fsync for all pending writes.
 
-The event loop never writes, however fast the disk is, because a stalled disk would stop all members
-and nodes of the process. `InlineLogWriter` is the exception for servers that own their process.
+`LogWriter` never writes on the event loop, because a stalled disk would block all members and nodes
+of the process. A server that has a process to itself can use `InlineLogWriter`, which does write on
+the event loop.
 """
 
 from __future__ import annotations
@@ -107,8 +108,8 @@ class LogWriter:
         """Start writing the queued `Persist`s with one fsync, unless a write is in flight.
 
         Returns:
-            The durable `seq` if the write completed during the call; `on_written` is then not
-            called. Otherwise None.
+            The highest durable `seq` if the write completed during this call, and None otherwise.
+            If a `seq` is returned, `on_written` is not called for that write.
         """
         if not self._pending or self._is_writing:
             return None
@@ -121,7 +122,11 @@ class LogWriter:
         self._worker.submit(self._save_on_thread, request)
 
     async def close(self) -> None:
-        """Wait for the writes in flight, and close the directory. The call may be cancelled."""
+        """Wait for the writes in flight, and close the directory.
+
+        If the call is cancelled, the writer thread still finishes the writes and closes the
+        directory.
+        """
         self._worker.submit(LogDirectory.close, self._disk)
         self._worker.end()
         await asyncio.to_thread(self._worker.join)
@@ -139,7 +144,10 @@ class LogWriter:
             self._report(self._written, seq)
 
     def _write_now(self, persists: list[Persist]) -> int | None:
-        """Write and sync; return the durable `seq`, or None after reporting a failure."""
+        """Write and sync `persists`, and return the highest durable `seq`.
+
+        If the write fails, report the error and return None.
+        """
         began = perf_counter()
         try:
             seq = self._disk.write(persists)
@@ -171,7 +179,9 @@ class LogWriter:
 
 
 class InlineLogWriter(LogWriter):
-    """Writes on the event loop while the disk is fast, for a server that owns its process.
+    """A log writer that writes on the event loop for as long as the disk is fast.
+
+    This class is for a server that has a process to itself.
 
     Handing a write to a thread takes longer than a fast write, especially on a shared CPU. If the
     disk stalls, one write blocks the event loop, as if the process were paused. After that, the

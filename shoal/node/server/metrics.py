@@ -18,7 +18,7 @@ class Timings:
         syncs: Time to make entries durable on the local disk.
         commits: Time from a write request to its response, including replication. Only one request
             is measured at a time, because the requests of a batch take equally long.
-        elections: Time from the loss of a leader until the next one was known.
+        elections: Time from the loss of a leader until this server learns of the next leader.
         request: The number of the request that is being measured, or None.
         sent: Bytes of Raft messages sent, by server ID.
         received: Bytes of Raft messages received, by server ID.

@@ -1,8 +1,9 @@
 """Runs a server's store on asyncio: its disk, its connections and its pending requests.
 
-The state machine makes every decision. Its outputs are fetched once per event-loop iteration
-(`_flush`), after any number of inputs, so that disk writes, messages and responses are batched. If
-at most one request is pending, the outputs are fetched immediately after the input instead.
+The state machine makes every decision. `_flush` fetches the state machine's outputs once per
+event-loop iteration, however many inputs have arrived. Disk writes, messages and responses are
+therefore batched. If at most one request is pending, the outputs are fetched immediately after the
+input instead.
 """
 
 from __future__ import annotations
@@ -150,7 +151,10 @@ class StoreServer:
             self._server.close()
 
     async def close(self) -> None:
-        """Halt, wait for the disk writes in flight, and close the log. May be cancelled."""
+        """Halt the server, wait for the disk writes in flight, and close the log.
+
+        If the call is cancelled, the writer thread still finishes the writes and closes the log.
+        """
         self.halt()
         await self._log_writer.close()
         if self._server is not None:
@@ -159,7 +163,10 @@ class StoreServer:
     # --- requests, from connections and from this process
 
     def submit(self, kind: int, data: bytes, reply: Reply) -> int:
-        """Start a request and return its number, for `forget`. `reply` is called once, later."""
+        """Start a request, and return a request number that can be passed to `forget`.
+
+        `reply` is called once with the response, after this method has returned.
+        """
         now = self._loop.time()
         store = self._store
         if not self._machine.takes_part:
@@ -240,7 +247,7 @@ class StoreServer:
             self._loop.call_soon(self._flush)
 
     def _schedule_member(self) -> None:
-        """Schedule a flush that also handles the member's outputs."""
+        """Schedule a flush that also handles the outputs of the gossip protocols."""
         self._is_member_due = True
         self.schedule_flush()
 
@@ -382,7 +389,7 @@ class StoreServer:
         return self._store.replica.refuse(kind, data)
 
     def cover(self, kind: int, answer: Answer) -> Answer:
-        """Return a response without the data that a remote client is not permitted to see."""
+        """Return `answer` after removing any data that a remote client is not permitted to see."""
         is_covered = kind == RequestKind.WAIT and not self._store.replica.tells_waiting
         return Done(b"") if is_covered and isinstance(answer, Done) else answer
 

@@ -1,4 +1,4 @@
-"""Advances a recovered cluster past every number that the lost cluster may have issued.
+"""Ensures that a recovered cluster never reuses a revision or an ID of the lost cluster.
 
 Revisions, fencing tokens, zxids and the IDs of sessions and leases all derive from the log index or
 the store's index. `shoal store recover` cannot determine whether a Shoal, etcd, Consul or ZooKeeper

@@ -51,7 +51,8 @@ def open_store(
         replica: Creates an empty replica. Used only at the first start after `shoal store recover`.
 
     Raises:
-        CannotStart: The directory is damaged, and other servers cannot replace its contents.
+        CannotStart: The directory is damaged, and its contents cannot be restored from other
+            servers.
         DirectoryInUse: Another server uses the directory.
         raft.wal.WalForeign: A file belongs to another log, or was written by a later version.
         OSError: The disk failed.
@@ -87,8 +88,8 @@ def check_bootstrap_state(state: BootstrapState | None, log_id: bytes, stored: S
 def replacing(path: Path, name: str, cluster: str) -> Iterator[tuple[LogDirectory, BootstrapFile]]:
     """Yield a new directory that replaces `path` atomically when the block ends.
 
-    The old directory is kept as the last of `damaged_directories`. The caller must hold the old
-    directory's lock.
+    The old directory is renamed, and becomes the last item that `damaged_directories` returns. The
+    caller must hold the old directory's lock.
     """
     path = path.resolve()
     staged = _staged(path)
@@ -104,7 +105,11 @@ def replacing(path: Path, name: str, cluster: str) -> Iterator[tuple[LogDirector
 
 
 def finish_replacement(path: Path) -> None:
-    """Move a complete replacement into place, including after a crash between the two renames."""
+    """Rename the replacement directory to `path`, if `path` does not exist.
+
+    This function also completes a replacement that a crash interrupted after the old directory had
+    been renamed.
+    """
     path = path.resolve()
     if not path.exists() and _staged(path).exists():
         _staged(path).rename(path)

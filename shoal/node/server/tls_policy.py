@@ -1,9 +1,9 @@
 """Decides which store connections are encrypted, and when plaintext is still accepted.
 
 With certificates, both sides of a connection authenticate each other. Older servers support only
-plaintext. Plaintext connections to and from older servers are allowed while encrypted gossip shows
-that such a server is alive, so that a rolling upgrade works. Once all voters support TLS, plaintext
-between servers is disabled permanently; see `is_sealed`.
+plaintext. To support rolling upgrades, plaintext connections to and from older servers are allowed
+while gossip lists such a server as alive. The gossip itself is encrypted. Once all voters support
+TLS, plaintext between servers is disabled permanently; see `is_sealed`.
 """
 
 from __future__ import annotations
@@ -86,8 +86,8 @@ class TlsPolicy:
         """Return the TLS stream for a connection that starts with `data`; None for plaintext.
 
         Raises:
-            WireError: The connection is plaintext but TLS is required, or uses TLS but this node
-                has no certificates.
+            WireError: The connection is plaintext although TLS is required, or the connection uses
+                TLS although this node has no certificates.
         """
         if self._certificates is None:
             if data[0] == HELLO:

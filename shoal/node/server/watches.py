@@ -43,7 +43,8 @@ def next_response(watches: Watches, number: int, place: Cursor) -> WatchResponse
     """Return a watch's next changes, as many as fit in a response; None if there are none.
 
     Args:
-        watches: The replica's watches. If the history was compacted, polling ends the watch.
+        watches: The replica's watches. If the requested changes were compacted, this function's
+            poll also ends the watch.
         number: The watch's number. The watch starts at the revision of `place`.
         place: The cursor of the client's next change.
     """
@@ -77,7 +78,10 @@ def _cut(events: Sequence[Event], batch: WatchBatch, place: Cursor) -> WatchResp
 
 
 def _behind(sent: Sequence[Event], revision: int, place: Cursor) -> Cursor:
-    """Return the cursor after the events in `sent`, given the revision of the next event."""
+    """Return the cursor that follows the events in `sent`.
+
+    `revision` is the revision of the next event. `place` is the cursor before `sent`.
+    """
     count = sum(event.revision == revision for event in sent)
     return Cursor(revision, count + (place.seen if revision == place.revision else 0))
 

@@ -1,4 +1,4 @@
-"""The replicated state: a key-value store behind the session table of `raft.statemachine`.
+"""The replicated state: a key-value store, and the session table of `raft.statemachine`.
 
 The same entries produce the same state on all replicas. `raft.statemachine.state` defines the
 formats of entries and snapshots. The commands in the entries are encoded by
@@ -7,7 +7,7 @@ command uses the timestamp in its entry as the current time, because a replica m
 clock.
 
 The session table, the commands and the store's snapshot have separate format versions. A server
-writes a new version only when all servers can read it.
+writes a new format version only when all servers can read that version.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class CannotRestore(ShoalError, ValueError):
 
 
 class CannotSnapshot(ShoalError):
-    """The state cannot be encoded at the moment, so the log must be kept."""
+    """The state cannot be encoded at the moment, so the log must not be compacted."""
 
 
 _NotExecuted: TypeAlias = (
@@ -146,7 +146,7 @@ class Replica(SessionState):
 
     @property
     def snapshot_cost(self) -> int:
-        """The cost of a snapshot, expressed as a number of keys."""
+        """An estimate of the work needed to write a snapshot, measured in keys."""
         return self.store.stats.keys
 
     @property
@@ -185,7 +185,7 @@ class Replica(SessionState):
             raise CannotRestore(f"the store's snapshot cannot be read: {error}") from error
 
     def skip_to(self, index: int) -> None:
-        """Continue at a much higher index, above all numbers that a lost cluster has issued.
+        """Advance to `index`, which exceeds every revision and ID that a lost cluster has issued.
 
         This method is called once, on the only server of a recovered cluster, before that server
         takes a snapshot. The store's change history and the clients' sessions are discarded,
@@ -198,7 +198,10 @@ class Replica(SessionState):
     # --- internals
 
     def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
-        """Execute a command at its proposer's timestamp; return the encoded result."""
+        """Execute a command, and return the encoded result.
+
+        The store uses the proposer's timestamp as the current time.
+        """
         # After `skip_to` the store's index is ahead of the log index.
         index = max(index, self.store.applied_index + 1)
         if data.startswith(SKIP):
@@ -215,7 +218,10 @@ class Replica(SessionState):
 
 
 def _read(data: bytes) -> Proposal:
-    """Decode a command. Commands are immutable, so that replicas and entries can share them."""
+    """Decode a command, using a cache for small commands.
+
+    Commands are immutable, so replicas and log entries can share one decoded object.
+    """
     is_cached = len(data) <= _CACHED_SIZE_MAX and type(data) is bytes
     return _read_cached(data) if is_cached else read_command(data)
 
@@ -237,7 +243,7 @@ def _encode(result: Result, largest: int) -> bytes:
 
 
 def _answer(outcome: _NotExecuted) -> Answer:
-    """Return the response to a request that needs no execution."""
+    """Return the response to a request that the session table handled without the store."""
     match outcome:
         case Duplicate(_, _, response):
             return _done(response)

@@ -74,8 +74,9 @@ class ReplicatedStore:
         replica: The initial state; a subclass may support additional commands.
 
     Attributes:
-        machine: The replicated state machine. The context of a write is its request number. The
-            context of a query is a list of request numbers with their commands.
+        machine: The replicated state machine. The `context` value that this class attaches to a
+            write is the request number. For a query, the value is a list of request numbers with
+            their commands.
         raft: The server's `Raft`. Use it only for queries, and pass inputs to this class's methods.
         replica: The replicated state. Use it only for queries.
         watches: The watches of this server's replica. The watches have separate timers that
@@ -194,11 +195,12 @@ class ReplicatedStore:
         return log_id
 
     def confirm_change(self, now: float) -> bool:
-        """Make all servers persist that the last membership change is committed.
+        """Make all servers persist a commit index that covers the last membership change.
 
         Servers persist the commit index only together with the next entry, so this method proposes
-        an additional entry. If all servers lost power before that entry, an election would still
-        need a majority of the old configuration, whose disks may be gone.
+        an additional entry. Without that entry, an election after a power failure of all servers
+        would still need a majority of the old configuration. The disks of those old voters may no
+        longer exist.
 
         Returns:
             Whether the additional entry was accepted.
@@ -251,8 +253,8 @@ class ReplicatedStore:
     def query(self, command: bytes, now: float) -> int:
         """Start a linearizable read from this server's replica.
 
-        Up to `JOINED_MAX` reads that start between two `poll` calls share one read index, and share
-        the timeout of the first of those reads.
+        Reads that start between two `poll` calls are grouped, with at most `JOINED_MAX` reads in a
+        group. A group shares one read index, and times out when its first read times out.
 
         Args:
             command: A read-only command, as `kvstore.encode_command` encodes it. Malformed bytes

@@ -48,11 +48,11 @@ class Snapshots:
         return None if self._writing is None else self._writing.due
 
     def is_due(self, entries: int, size: int, snapshot_size: int) -> bool:
-        """Return whether the entries since the last snapshot justify another one.
+        """Return whether the log has grown enough since the last snapshot to take a new snapshot.
 
-        A snapshot is due if the replica reports `has_grown`. Otherwise it needs at least
-        `compact_every` entries, which must also be as many as the keys or as large in bytes as the
-        last snapshot.
+        A snapshot is due if the replica reports `has_grown`. Otherwise, the log must have at least
+        `compact_every` new entries. In addition, either their number must reach the replica's
+        `snapshot_cost`, or their total size must reach the size of the last snapshot.
         """
         if self._replica.index < self._retry_at:
             return False
@@ -110,8 +110,8 @@ class _Writing:
     def is_due(self, now: float) -> bool:
         """Return whether to encode a chunk at `now`.
 
-        This class cannot read a clock, so the time of the first call after a chunk serves as an
-        upper bound for the chunk's duration.
+        This class cannot read a clock to measure how long a chunk takes to encode. The time until
+        the next call of this method is used as an upper bound instead.
         """
         if self.due is None:
             self._begun, self.due = now, now + PIECE_TIME_MIN

@@ -2,8 +2,8 @@
 
 Every holder of the cluster key derives the same certificate authority (CA) from that key, and signs
 its own certificate with that CA. Nodes with the same key therefore trust each other without any
-certificate files. During a key rotation, a node's certificate comes from its primary key, and the
-node trusts certificates from any of its keys.
+certificate files. During a key rotation, a node signs its certificate with the CA of its primary
+key, and trusts the CAs of all keys in its keyring.
 
 Source: RFC 5869 (HKDF), RFC 8446 (TLS 1.3).
 """
@@ -175,7 +175,10 @@ def read_tls(tls: object, *, serves: bool) -> Certificates:
 
 
 def encrypting(certificates: Certificates | None) -> Callable[[ServerInfo], TlsStream | None]:
-    """Return a function that returns a server's TLS stream, or None for a plaintext server."""
+    """Return a function that creates the TLS stream for a connection to a given server.
+
+    That function returns None if `certificates` is None or the server does not support TLS.
+    """
 
     def encrypt(known: ServerInfo) -> TlsStream | None:
         takes = certificates is not None and known.server.takes_tls

@@ -41,7 +41,8 @@ RECONNECT: Final = 0.2
 class FramedConnection(asyncio.Protocol):
     """One connection; subclasses define what a frame means.
 
-    While the peer is not reading, this side stops reading too, which provides backpressure.
+    To apply backpressure, the connection stops reading from a peer while that peer is not reading
+    the data sent to it.
 
     Attributes:
         transport: None before the connection is made, and after it is closed.

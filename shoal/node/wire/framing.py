@@ -24,7 +24,7 @@ class WireError(Exception):
 
 
 def frame(body: bytes) -> bytes:
-    """Return a body as a frame.
+    """Return a frame that consists of the length of `body`, followed by `body`.
 
     Raises:
         ValueError: `body` is too long.
@@ -63,7 +63,7 @@ class FrameParser:
         return len(self._buffer)
 
     def feed(self, data: bytes) -> Iterator[bytes]:
-        """Add received bytes, and yield the bodies that are complete now.
+        """Add received bytes, and yield the body of each frame that they complete.
 
         A change of `limit` during the iteration applies from the next frame. This is needed because
         a large request may arrive in the same `data` as the handshake that raises the limit.

@@ -132,7 +132,7 @@ PART_BYTES: Final = 1 << 20
 
 
 def encode_reply(number: int, answer: Answer) -> bytes:
-    """Return a reply as a frame, or as several if it is long.
+    """Encode a reply as one frame, or as several frames if the reply is long.
 
     >>> decode_reply(encode_reply(7, Retry("this server does not lead", "n2"))[4:])
     (7, Retry(reason='this server does not lead', leader='n2'))
@@ -174,7 +174,9 @@ def decode_part(body: bytes) -> tuple[int, bytes] | None:
 
 
 def decode_reply(body: bytes) -> tuple[int, Answer]:
-    """Return the request number and the response, or the last part of a long response.
+    """Return the request number and the response.
+
+    If the response was split into several frames, the result contains only the last part.
 
     Raises:
         WireError: `body` is not a reply.

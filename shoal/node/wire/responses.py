@@ -47,7 +47,7 @@ class Opened(_Answer):
 
 
 class Done(_Answer):
-    """The request was executed, once.
+    """The request was executed exactly once.
 
     Attributes:
         result: The result, as `kvstore.encode_result` encodes it; b"" if it has none.
@@ -85,7 +85,7 @@ class Refused(_Answer):
 
 
 class Retry(_Answer):
-    """This attempt failed. Resend the same session request, possibly to another server.
+    """This attempt failed. Resend the request unchanged, possibly to another server.
 
     Attributes:
         reason: Why the attempt failed.

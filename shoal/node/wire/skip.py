@@ -1,8 +1,9 @@
 """The request that advances a running store to a higher revision, for example after an import.
 
-Sent as a write, the request advances the store's revision. Sent as a read, the request only tests
-whether a server supports it. The test is needed because an older server would ignore the write, and
-that server's revisions would then differ from those of the other servers.
+If the request is sent as a write, the store advances its revision. If the request is sent as a
+read, the response only shows whether the server supports the request. The test is needed because an
+older server would ignore the write, and that server's revisions would then differ from those of the
+other servers.
 """
 
 from __future__ import annotations
@@ -19,12 +20,12 @@ _REVISION_BYTES: Final = 7
 
 
 def encode_skip(revision: int) -> bytes:
-    """Return the request to continue above a revision."""
+    """Encode a request that advances the store's revision beyond `revision`."""
     return SKIP + revision.to_bytes(_REVISION_BYTES, "big")
 
 
 def decode_skip(data: bytes) -> int:
-    """Return the revision of a request that begins with `SKIP`.
+    """Return the revision that is encoded in a skip request, which begins with `SKIP`.
 
     >>> decode_skip(encode_skip(1 << 40))
     1099511627776

@@ -32,7 +32,7 @@ class Cursor:
 
     Attributes:
         revision: The revision of that change.
-        seen: How many changes of this revision the client already has.
+        seen: The number of changes in that revision that the client has already received.
     """
 
     revision: int
@@ -53,12 +53,13 @@ class WatchResponse:
 
 
 def encode_wait(index: int, timeout: float | None, command: bytes) -> bytes:
-    """Return the data of a `WAIT`.
+    """Encode the payload of a `WAIT` request (a blocking query).
 
     Args:
         index: The `index` of an earlier result. The call waits for a change after that index.
-        timeout: Seconds after which the server responds even if nothing has changed. None means to
-            wait until a lock is free and this client is first in its queue.
+        timeout: Seconds after which the server responds even if nothing has changed. If `timeout`
+            is None, the request waits for a lock: the server responds when the lock is free and
+            this client is first in the lock's queue.
         command: The encoded read.
 
     >>> decode_wait(encode_wait(7, 2.5, b"get a"))
@@ -84,7 +85,7 @@ def decode_wait(data: bytes) -> tuple[int, float | None, bytes]:
 
 
 def encode_watch(start: str, end: str | None, place: Cursor, timeout: float) -> bytes:
-    """Return the data of a `WATCH`, for the keys from `start` up to but not including `end`.
+    """Encode the payload of a `WATCH` request for the key range [`start`, `end`).
 
     >>> decode_watch(encode_watch("a", None, Cursor(7, 2), 2.5))
     ('a', None, Cursor(revision=7, seen=2), 2.5)

@@ -42,7 +42,10 @@ def _make_error(code: str, details: str | None) -> RpcError:
 
 
 def _call_options(channel: Any) -> tuple[int | None, ...] | None:
-    """Return the last arguments of the Cython channel's `call`; None for an unknown interface."""
+    """Return the trailing arguments that the installed Cython channel's `call` requires.
+
+    Return None if the channel's interface is not recognised.
+    """
     for options in ((None, None), (None, None, 0)):  # credentials, wait_for_ready, method handle
         with suppress(AttributeError, TypeError):
             call = channel._channel.call(b"/", None, *options)  # noqa: SLF001 - is never sent
@@ -117,8 +120,9 @@ class BlockingCaller:
 class AsyncCaller:
     """Makes calls on a channel of `grpc.aio`, on the running event loop.
 
-    One timer enforces the timeouts of all calls, because a gRPC deadline costs a header and a timer
-    on both sides for each call. Cancellation tells the server that a call has timed out.
+    One local timer enforces the timeouts of all calls. A gRPC deadline would add a header to each
+    call, and a timer on both the client and the server. When a call times out, this class cancels
+    the call, which notifies the server.
     """
 
     def __init__(self, channel: Any) -> None:
@@ -166,7 +170,10 @@ class AsyncCaller:
         self._timer_at = when
 
     def _expire(self) -> None:
-        """Cancel the calls that have timed out. A response that has arrived is still returned."""
+        """Cancel the calls that have timed out.
+
+        If a call's response has already arrived, the call still returns that response.
+        """
         now = max(self._timer_at, self.loop.time())
         for call, deadline in tuple(self._calls.items()):
             if deadline <= now:

@@ -36,7 +36,10 @@ def encode_key(key: str) -> bytes:
 
 
 def lease_of(session: str) -> int | None:
-    """Return a session ID's lease: 0 for no session, or None if the ID is not a lease ID."""
+    """Convert a session ID to an etcd lease ID.
+
+    Return 0 if `session` is empty, and None if `session` is not a valid lease ID.
+    """
     if len(session) != 16 or session.strip("0123456789abcdef"):
         return None if session else 0
     return int.from_bytes(bytes.fromhex(session), signed=True)
@@ -101,7 +104,7 @@ def range_request(read: Get | Range | Count, *, stale: bool = False) -> Any:
 
 
 def put_request(put: Put, leases: Mapping[int, int]) -> Any:
-    """Return the request for a write; `leases` has a lease for each TTL in milliseconds."""
+    """Return etcd's `PutRequest` for `put`. `leases` maps TTLs in milliseconds to lease IDs."""
     if put.flags and put.flags is not Keep.KEEP:
         raise unsupported("flags on a key")
     lease = 0
@@ -122,7 +125,7 @@ def put_request(put: Put, leases: Mapping[int, int]) -> Any:
 
 
 def compare(check: Check) -> Any:
-    """Return the comparison for a condition."""
+    """Return etcd's `Compare` message for a `Check`."""
     key, end = bounds(check) if check.key is None else (encode_key(check.key), b"")
     target: str = check.target
     operator: str = check.operator
@@ -173,14 +176,14 @@ def guarded(operations: Sequence[object]) -> list[int]:
 class TxnBuilder:
     """Builds the request for a transaction.
 
-    etcd has no conditions on single operations. A branch with such conditions becomes a nested
-    transaction, which runs the branch if all conditions hold, and otherwise reads the keys of the
-    failed conditions.
+    etcd has no conditions on single operations. A branch that contains conditional operations
+    therefore becomes a nested transaction. The nested transaction runs the branch if all conditions
+    are true. Otherwise it reads the keys whose conditions failed.
 
     Attributes:
-        leases: A lease for each TTL in milliseconds.
-        absent: The keys of conditional deletions that are expected to be absent. An absent key
-            satisfies the condition.
+        leases: Maps each TTL in milliseconds to a lease ID.
+        absent: The keys that a conditional `Delete` targets and that are expected not to exist. A
+            conditional `Delete` of a missing key succeeds.
     """
 
     def __init__(self) -> None:

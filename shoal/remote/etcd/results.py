@@ -44,7 +44,7 @@ class Rejected(Refusal):
 
 
 def record(kv: Any) -> Record:
-    """Return the record of a `KeyValue`."""
+    """Convert etcd's `KeyValue` message to a `kvstore` record."""
     owner = (0, "", 0, session_of(kv.lease), None) if kv.lease else None
     key = kv.key.decode(errors="surrogateescape")
     return key, kv.value, 0, kv.create_revision, kv.mod_revision, kv.version, owner, 0, -1
@@ -79,7 +79,10 @@ def read_result(read: Get | Range | Count, response: Any, revision: int) -> Resu
 
 
 def put_result(put: Put, lease: int, response: Any, revision: int) -> PutOk:
-    """Return the result of a write at `revision`; `lease` is the lease for its TTL, if any."""
+    """Convert etcd's response to a `Put` that was applied at `revision`.
+
+    `lease` is the ID of the lease that implements the key's TTL, if the key has a TTL.
+    """
     old = record(response.prev_kv) if response.HasField("prev_kv") else None
     owner = put.owner if isinstance(put.owner, str) else session_of(lease)
     rare = (0, "", 0, owner, put.ttl if isinstance(put.ttl, int) else None) if owner else None
@@ -96,12 +99,13 @@ class TxnReader:
     """Converts etcd's response to a request that `TxnBuilder` has built.
 
     Args:
-        leases: The lease for each TTL in milliseconds.
+        leases: Maps each TTL in milliseconds to a lease ID.
         revision: The store's revision after the transaction.
 
     Attributes:
-        absent: The keys of conditional deletions that turned out to be absent.
-        present: The keys of conditional deletions that were wrongly expected to be absent.
+        absent: The keys that a conditional `Delete` targets and that were found not to exist.
+        present: The keys that a conditional `Delete` targets and that exist, although the request
+            expected them not to exist.
     """
 
     def __init__(self, leases: dict[int, int], revision: int) -> None:

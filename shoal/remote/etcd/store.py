@@ -162,7 +162,10 @@ class EtcdStore(RemoteStore):
         raise NoAnswer("the keys of the conditional deletions keep changing", sent=True)
 
     async def _keys(self, command: Keys, stale: bool) -> Result:
-        """List key names. All keys are read, because etcd cannot skip a subdirectory's keys."""
+        """List key names.
+
+        etcd cannot group keys by a separator, so this method reads the keys and groups them itself.
+        """
         selection = Range(
             command.prefix, after=command.after, revision=command.revision, keys_only=True
         )
@@ -222,7 +225,7 @@ class EtcdStore(RemoteStore):
         return int((await self._header()).revision)
 
     async def _header(self) -> Any:
-        """Return the header of a linearizable response."""
+        """Send a linearizable request to etcd, and return the header of the response."""
         with suppress(RpcError):
             return (await self._call(endpoints.RANGE, endpoints.PROBE)).header
         return (await self._checked(endpoints.TXN, _EMPTY)).header
@@ -378,9 +381,9 @@ class EtcdStore(RemoteStore):
     ) -> int | None:
         """Wait for a change; see `Store.wait_for_change`.
 
-        etcd serves a watch that starts in the past only every 100 ms, which would delay each
-        handoff of a lock. A single key is therefore watched from the current revision, and a read
-        detects earlier changes.
+        If a watch starts at a past revision, etcd sends its events only every 100 ms. That interval
+        would delay each handoff of a lock. A single key is therefore watched from the current
+        revision, and a read detects earlier changes.
         """
         bounds = requests.bounds(selection)
         if bounds[1] or selection.start is None:
@@ -421,7 +424,10 @@ class EtcdStore(RemoteStore):
             await subscription.wait(timeout)
 
     async def _past_change(self, key: str, now: GetOk, after: int) -> Event | None:
-        """Return the change from a key's state at revision `after` to its state `now`, if any."""
+        """Return an event if `key` has changed since the revision `after`, and None otherwise.
+
+        `now` is the result of reading the key's current state.
+        """
         if (entry := now.entry) is not None:
             if entry.mod_revision <= after:
                 return None

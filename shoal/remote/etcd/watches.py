@@ -117,7 +117,7 @@ class WatchStream:
         idle.append((subscription, self._loop.time() + IDLE_TIME))
 
     def resume(self, selection: tuple[bytes, bytes], position: int) -> Subscription | None:
-        """Return a parked subscription that continues after `position`."""
+        """Return the subscription that `park` stored for this selection and position, or None."""
         if not (idle := self._idle.get((selection, position))):
             return None
         subscription = idle.pop()[0]
@@ -202,8 +202,9 @@ class WatchStream:
     def _advance(self, revision: int) -> None:
         """Handle a progress report.
 
-        In older etcd releases, a report can overtake events. A subscription therefore trusts a
-        report only when another report arrives at least a second later, with no event in between.
+        In older etcd releases, a report can overtake events. A subscription therefore advances to a
+        report's revision only after a second report confirms it. The second report must arrive at
+        least one second later, with no event in between.
         """
         now = self._loop.time()
         if now >= self._progress_at + 1.0:
