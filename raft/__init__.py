@@ -9,14 +9,14 @@ protocol:
   identifies the request.
 - **`poll()`** returns one output at a time until it returns None. Outputs are I/O requests
   ("effects") for the driver (`SendMessage`, `Persist`) and events for the application, in the order
-  in which they happened. Polling earlier or later does not affect correctness. The work of all
-  inputs between two polls is batched. For example, a thousand proposals produce one `Persist`, one
-  message to each follower, and one `EntriesCommitted`.
+  in which they happened. The time at which the driver polls does not affect correctness. The work
+  of all inputs between two polls is batched. For example, a thousand proposals produce one
+  `Persist`, one message to each follower, and one `EntriesCommitted`.
 - **`Persist`** must be written to disk and reported with `persisted(seq, now)`. Outputs that depend
-  on the write are withheld until then, so every returned message may be sent immediately. If the
-  driver never calls `persisted`, the server stalls, but no data is lost.
-- **`next_timeout()`** returns when `handle_timeout` is due, or None. An early call of
-  `handle_timeout` has no effect.
+  on the write are withheld until that call, so every returned message may be sent immediately. If
+  the driver never calls `persisted`, the server stalls, but no data is lost.
+- **`next_timeout()`** returns the time at which `handle_timeout` is due, or None if no timer is
+  running. An early call of `handle_timeout` has no effect.
 - **Peer input never raises.** A message that cannot be handled is dropped, counted and reported
   (`MessageRejected`). An invalid call raises an exception before any state changes.
 - **Behaviour is deterministic**: all randomness comes from the `rng` argument. Pass `Random()` in
@@ -26,8 +26,9 @@ protocol:
   succeeds or fails.
 
 Messages are objects; `raft.codec` converts them to bytes and back. `raft.wal` stores the log and
-streams large snapshots, `raft.sessions` applies each command of a client once, and `raft.promotion`
-reports when a learner has caught up. `raft.groups` runs many groups in one process.
+streams large snapshots, `raft.sessions` ensures that a retried command is executed only once, and
+`raft.promotion` reports when a learner has caught up. `raft.groups` runs many groups in one
+process.
 
 `raft.raft` defines all inputs and queries, `raft.outputs` all outputs, and `raft.messages` the
 messages between servers. `raft.server` implements the Raft paper, one module per section.

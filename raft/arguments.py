@@ -97,7 +97,7 @@ def check_message(message: object) -> None:
 
 
 def check_change(change: Change | Iterable[SingleChange]) -> Change:
-    """Return the argument as a `Change`, converting a list of single changes if necessary."""
+    """Return `change` as a `Change`; a list of single changes such as `AddVoter` is converted."""
     if isinstance(change, Change):
         return change
     if isinstance(change, (str, bytes)) or not isinstance(change, Iterable):

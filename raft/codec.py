@@ -4,19 +4,19 @@ This codec is optional: `Raft` works on message objects, and any codec may encod
 does no framing: one call encodes or decodes one message.
 
 A message is `[version, kind, to, source, term, fields...]`, with the fields in the order of the
-message's constructor. Entries are encoded as the columns of `raft.packing`. The cluster ID and the
-result of `raft.packing.pack_supplement` follow the fields, unless both are empty. A receiver
-handles unknown data as follows:
+message's constructor. Log entries are encoded as flat columns of bytes (see `raft.packing`). The
+array ends with the cluster ID and the result of `raft.packing.pack_supplement`. These two are
+omitted if both are empty. A receiver handles unknown data as follows:
 - unknown version or kind: the message is rejected. A change that receivers must not ignore needs a
   new version or kind;
 - extra elements: the elements are ignored. A new release may therefore append an optional element,
   and use a default when a sender omits the element;
 - unknown enumeration value: the message is rejected.
 
-Length fields are not trusted. Decoding takes linear time and allocates at most twenty times the
-input size plus half a megabyte. Invalid bytes raise only `DecodeError`. An error names the type of
-a wrong value, never the value itself, because formatting an untrusted value can take unbounded time
-or raise `RecursionError`.
+The decoder does not trust the lengths that the input declares. Decoding takes linear time and
+allocates at most twenty times the input size plus half a megabyte. `DecodeError` is the only
+exception that invalid input causes. An error names the type of a wrong value, never the value
+itself, because formatting an untrusted value can take unbounded time or raise `RecursionError`.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ _DROPS = (None, *Drop)
 
 
 class DecodeError(RaftError):
-    """The bytes are not a valid message of this version.
+    """The bytes are not a valid message in the supported version of the encoding.
 
     Attributes:
         reason: A stable label for metrics: `too-large`, `malformed`, `version`, `kind` or `field`.
@@ -127,7 +127,7 @@ def _bytes(value: Any) -> bytes:
 
 
 def _member_of(members: Sequence[Any]) -> _Unpack:
-    """Return a function that converts an encoded position to an enumeration member."""
+    """Return a function that decodes an integer `i` to the enumeration member `members[i]`."""
 
     def unpack(value: Any) -> Any:
         if type(value) is not int or not 0 <= value < len(members):
@@ -256,7 +256,8 @@ def decode(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Message:  # noq
         size_max: Longer data is rejected without being parsed.
 
     Raises:
-        DecodeError: `data` is not a message of this version.
+        DecodeError: `data` is too long, or is not a valid message in the supported version of the
+            encoding.
     """
     elements = _unpack(data, size_max)
     count = len(elements)
@@ -338,7 +339,7 @@ def encode_batch(messages: Iterable[tuple[str, Message]]) -> bytes:
 def encode_batches(messages: Iterable[tuple[str, Message]], size_max: int) -> list[bytes]:
     """Encode messages as batches of at most `size_max` bytes each.
 
-    A message that exceeds `size_max` is encoded alone, in a larger batch.
+    A message that is larger than `size_max` gets a separate batch, which exceeds the limit.
     """
     batches: list[list[tuple[bytes, bytes]]] = []
     room = 0
@@ -366,7 +367,8 @@ def decode_batch(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> list[tupl
         size_max: Longer data is rejected without being parsed.
 
     Raises:
-        DecodeError: `data` is not a batch of this version, or a message in it is malformed.
+        DecodeError: `data` is not a batch in the supported version of the encoding, or contains a
+            malformed message.
     """
     elements = _unpack(data, size_max)
     try:
@@ -390,7 +392,7 @@ def decode_entries(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Entries
     """Decode the result of `encode_entries`.
 
     Raises:
-        DecodeError: `data` is not a valid encoding of this version, or has extra elements.
+        DecodeError: `data` is malformed, has an unsupported version, or has extra array elements.
     """
     elements = _unpack(data, size_max)
     try:

@@ -18,7 +18,7 @@ _Check = Callable[[Any, "Attribute[Any]", Any], None]
 
 
 def _number(low: float, high: float, *, whole: bool = False) -> _Check:
-    """Return a validator: a number within [low, high]."""
+    """Return a validator that accepts a number from `low` to `high` inclusive."""
     kinds, called = (int, "a whole number") if whole else ((int, float), "a number")
 
     def check(_: object, attribute: Attribute[Any], value: Any) -> None:
@@ -31,7 +31,7 @@ def _number(low: float, high: float, *, whole: bool = False) -> _Check:
 
 
 def _count(low: int, high: int) -> _Check:
-    """Return a validator: an integer within [low, high]."""
+    """Return a validator that accepts an integer from `low` to `high` inclusive."""
     return _number(low, high, whole=True)
 
 
@@ -49,55 +49,59 @@ _FIXED = ("lease_reads", "quiescence", "persists_max", "gated_messages_max")
 class Config:
     """The settings of one server. Durations are in seconds, and sizes are in bytes.
 
-    All servers of a cluster should agree on `election_timeout`, `check_quorum` and `lease_reads`: a
-    leader lease is safe only if every voter denies votes for as long as the leader assumes.
+    All servers of a cluster should agree on `election_timeout`, `check_quorum` and `lease_reads`. A
+    leader lease is safe only if every voter denies votes to other candidates until the lease has
+    expired.
 
     Attributes:
         election_timeout: Minimum time without contact from a leader before a server campaigns
-            (ElectionTick). With `check_quorum`, a leader steps down after this time without contact
-            with a quorum.
+            (ElectionTick). With `check_quorum`, a leader steps down if no quorum has responded for
+            this long.
         election_timeout_max: The randomized election timeout is uniform in [`election_timeout`,
-            `election_timeout_max`); 0 means twice `election_timeout`.
+            `election_timeout_max`). A value of 0 sets the upper bound to twice `election_timeout`.
         heartbeat_interval: Time between a leader's heartbeats. It must be less than
             `election_timeout`; a tenth of the election timeout is recommended.
         pre_vote: Whether a server checks that it could win an election before it increments its
-            term (dissertation 9.6). Voters in contact with a leader deny pre-votes only with
-            `check_quorum`. Without `check_quorum`, a partitioned server whose log is up to date may
-            depose the leader when it reconnects.
+            term (dissertation 9.6). With `check_quorum`, a voter denies pre-votes while it is in
+            contact with a leader. Without `check_quorum`, a partitioned server whose log is up to
+            date may depose the leader when it reconnects.
         check_quorum: Whether a leader steps down when it loses contact with a quorum, and whether
             servers in contact with a leader deny votes (leader stickiness, dissertation 6.2 and
             4.2.3).
         lease_reads: Whether `read(lease=True)` is allowed. If so, a restarted server denies votes
             for one `election_timeout`, because a leader's lease may depend on that server.
         clock_drift_bound: Maximum rate difference between the fastest and the slowest clock, as a
-            fraction. Leases are shortened accordingly.
-        priority: A server refuses to vote for a candidate of a lower priority, unless the
-            candidate's log is more up to date than the server's log. Priorities affect only
-            liveness, not safety (as in raft-rs).
+            fraction. A larger value shortens leases (see `lease_duration`).
+        priority: This server's election priority. The server denies its vote to a candidate with a
+            lower priority, unless the candidate's log is more up to date than the server's log.
+            Priorities affect only liveness, not safety (as in raft-rs).
         priority_transfer: Whether a leader transfers leadership to the voter with the highest
             priority, if that priority is above the leader's. The voter must first keep up with the
             log for three election timeouts.
         reuse_ids: Whether the ID of a removed server may be added again. Reusing an ID is safe only
             if the server returns with its disk intact. Use the same value on all servers.
-        disk_timeout: A leader steps down if its disk finishes no write for this long while entries
-            are committed by the followers' disks alone. 0 means four times `election_timeout`.
-            While the leader writes a snapshot, the timeout is one second longer for each 10 MB.
-        append_size_max: Maximum size of a message with entries or with a snapshot chunk, as
-            `raft.codec.encode` returns it (MaxSizePerMsg). A single larger entry is sent alone. A
-            limit below 512 bytes applies only to the entries' payloads, and not to the encoded
-            message.
+        disk_timeout: A leader steps down if its disk finishes no write for this long, provided that
+            the followers have meanwhile stored and committed entries that the leader's disk lacks.
+            0 means four times `election_timeout`. While the leader writes a snapshot, the timeout
+            is one second longer for each 10 MB.
+        append_size_max: Maximum encoded size (see `raft.codec.encode`) of a message that carries
+            entries or a snapshot chunk (MaxSizePerMsg). An entry that exceeds the limit is sent in
+            a separate message. A limit below 512 bytes applies only to the entries' payloads, and
+            not to the encoded message.
         append_entries_max: Maximum number of entries in one message.
         inflight_messages_max: Maximum number of unacknowledged messages with entries per follower
             (MaxInflightMsgs).
         inflight_size_max: Maximum total size of the unacknowledged entries per follower. Must be at
             least `append_size_max`.
-        uncommitted_size_max: Maximum size of the proposals that are not yet both committed and
-            durable on the leader (MaxUncommittedEntriesSize). If no such proposal exists, a
-            proposal of any size is accepted. A follower also stops accepting entries while this
-            many bytes wait for its disk.
+        uncommitted_size_max: Maximum total size of the leader's backlog
+            (MaxUncommittedEntriesSize). A proposal stays in the backlog until it is committed and
+            is durable on the leader. If the backlog is empty, this limit does not apply to the next
+            proposal. A follower also stops accepting entries while this many bytes are waiting to
+            be written to its disk.
         uncommitted_entries_max: Like `uncommitted_size_max`, but as a number of entries.
-        gated_messages_max: Maximum number of messages that wait for a disk write; further messages
-            are dropped, as if the network had lost them. Must be at least `persists_max`.
+        gated_messages_max: Maximum number of outgoing messages that are withheld until a disk write
+            is durable. Further such messages are dropped, as if the network had lost them. Must be
+            at least `persists_max`.
         payload_size_max: Maximum size of one proposal.
         committed_entries_max: Maximum number of entries in one `EntriesCommitted`.
         forwarding: Whether this server forwards proposals to the leader, and accepts forwarded
@@ -110,14 +114,15 @@ class Config:
             unknown; 0 means four times `election_timeout`.
         transfer_timeout: Time after which a leadership transfer is aborted; 0 means
             `election_timeout`.
-        persists_max: Maximum number of outstanding `Persist`s; further changes are batched into the
-            next `Persist`.
+        persists_max: Maximum number of `Persist`s that the driver has not yet reported as durable.
+            At this limit, further state changes are collected into one later `Persist`.
         trailing_entries: Number of entries that `compact` keeps in memory for slow followers,
             although the snapshot covers them.
-        trailing_size_max: Maximum size of the additional entries that a leader's `compact` keeps
-            for a responsive follower that is installing a snapshot or catching up after one. If the
-            log grows by more than this size before the follower catches up, the follower receives
-            one snapshot after another.
+        trailing_size_max: Maximum total size of the entries that a leader's `compact` keeps in
+            addition to `trailing_entries`. The leader keeps these entries for a responsive follower
+            that is installing a snapshot or is catching up after a snapshot. If the log grows by
+            more than this size before the follower catches up, the follower receives one snapshot
+            after another.
         snapshot_chunk_size: Size of a snapshot chunk, further limited by `append_size_max`.
         snapshot_chunks_max: Maximum number of snapshot chunks in flight to one follower.
         snapshot_size_max: Maximum size of a received snapshot. A follower rejects a larger snapshot
@@ -182,9 +187,10 @@ class Config:
         """Check that a running server can switch from these settings to `later`.
 
         Raises:
-            ValueError: A setting that needs a restart differs: `lease_reads`, `quiescence`,
-                `persists_max` or `gated_messages_max`. With lease reads, `election_timeout` cannot
-                change either, because the leader's lease relies on the old value.
+            ValueError: `later` changes a setting that can be changed only by a restart:
+                `lease_reads`, `quiescence`, `persists_max` or `gated_messages_max`. With lease
+                reads, `election_timeout` cannot change either, because the leader's lease relies on
+                the old value.
         """
         for name in _FIXED:
             if getattr(self, name) != getattr(later, name):
@@ -201,7 +207,7 @@ class Config:
     def lease_duration(self) -> float:
         """The duration of a lease, in seconds from the start of its heartbeat round.
 
-        Source: dissertation 6.4.1: election timeout divided by clock drift bound.
+        The duration is the election timeout, reduced to allow for clock drift (dissertation 6.4.1).
         """
         return self.election_timeout / (1 + self.clock_drift_bound)
 

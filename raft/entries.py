@@ -1,9 +1,9 @@
 """Log entries, which are replicated, stored and delivered to the application.
 
 `Entries` represents consecutive entries as one value. The payloads are stored in one tuple, and the
-terms are run-length encoded ("runs"). Internal entries, which are empty entries and configurations,
-are listed separately ("marks"). A batch of a thousand entries is therefore one object, shared by
-the leader, followers, storage and application, and no protocol step does per-entry work.
+terms are run-length encoded ("runs"). Empty entries and configuration entries are called internal
+entries, and are listed separately ("marks"). A batch of a thousand entries is therefore one object,
+shared by the leader, followers, storage and application, and no protocol step does per-entry work.
 """
 
 from __future__ import annotations
@@ -104,8 +104,8 @@ class Entries(Sequence[Entry]):
     """An immutable sequence of consecutive log entries.
 
     Attributes:
-        first_index: Index of the first entry. For an empty sequence, the index that a first entry
-            would have.
+        first_index: Index of the first entry. If the sequence is empty, this is the index at which
+            the sequence would begin.
         runs: The (first index, term) of each run of entries with the same term, in order. Empty if
             there are no entries.
         payloads: The payload of each entry. An empty entry has b"", and a configuration entry has
@@ -201,7 +201,7 @@ class Entries(Sequence[Entry]):
         )
 
     def without_payloads(self) -> Entries:
-        """Return these entries for a witness, with only their terms and configurations.
+        """Return a copy for a witness, which has the terms and configurations but no commands.
 
         Commands are marked as empty entries, so the receiver applies nothing, even before it learns
         that it is a witness.
@@ -268,7 +268,7 @@ def _size_of(payloads: tuple[bytes, ...], marks: tuple[Mark, ...]) -> int:
 
 
 def slice_runs(runs: Sequence[TermRun], first: int, last: int) -> tuple[TermRun, ...]:
-    """Return the runs of terms of the entries from `first` to `last`."""
+    """Return the part of `runs` that describes the entries from index `first` to `last`."""
     if first > last:
         return ()
     begin = bisect_right(runs, first, key=index_of) - 1
@@ -277,7 +277,7 @@ def slice_runs(runs: Sequence[TermRun], first: int, last: int) -> tuple[TermRun,
 
 
 def slice_marks(marks: Sequence[Mark], first: int, last: int) -> tuple[Mark, ...]:
-    """Return the marks of the entries from `first` to `last`."""
+    """Return the `marks` (internal entries) whose indexes are from `first` to `last`."""
     if not marks or marks[-1][0] < first:
         return ()
     begin = bisect_left(marks, first, key=index_of)

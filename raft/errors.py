@@ -10,7 +10,7 @@ class RaftError(Exception):
 
 
 class Drop(Enum):
-    """Why a proposal or a change was dropped; the value is the text of the error.
+    """Why a proposal or membership change was dropped. Each member's value is the error message.
 
     Add new members at the end: `raft.codec` encodes a member by its position.
     """

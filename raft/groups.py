@@ -1,4 +1,6 @@
-"""Runs many Raft groups in one process, with batched messages and writes and no idle traffic.
+"""Runs many Raft groups in one process, batching their messages and their disk writes.
+
+Idle groups can stop their heartbeats (quiesce), and then cause no network traffic.
 
 `Groups` is a state machine with the same sans-I/O interface as `Raft`. `Groups` runs the timers of
 all groups, and combines their outputs into one frame per peer and one disk write.
@@ -56,7 +58,7 @@ class GroupOutput:
 
 @frozen
 class UnknownGroup:
-    """A message from the server `source` was dropped, because its group was not added here.
+    """A message from the server `source` was dropped, because `Groups` has no such group.
 
     A leader retransmits its messages, so add the group now if this server should join the group.
     """
@@ -76,7 +78,7 @@ Output: TypeAlias = SendFrame | PersistGroups | GroupOutput | UnknownGroup | Fra
 
 
 class Machine(Protocol):
-    """One group's server: a `Raft`, or a state machine that has a `Raft` attribute `raft`."""
+    """The state machine of one group: a `Raft`, or a wrapper whose `raft` attribute is a `Raft`."""
 
     def poll(self) -> Any:
         """See `Raft.poll`."""
@@ -262,7 +264,10 @@ class Groups(Generic[_M]):
         return self._outputs.popleft() if self._outputs else None
 
     def _combine(self) -> None:
-        """Queue the collected frames, then the write, so that all servers write concurrently."""
+        """Queue the collected messages as frames, and then the collected writes as one output.
+
+        The frames come first, so that the peers can write to disk while this server does.
+        """
         for to, messages in self._messages.items():
             frames = encode_batches(messages, self._frame_size_max)
             self._outputs.extend(SendFrame(to, frame) for frame in frames)
@@ -278,7 +283,7 @@ class Groups(Generic[_M]):
     # --- time
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` is due, or None if all groups are quiescent."""
+        """Return the time at which `handle_timeout` is due, or None if all groups are quiescent."""
         for group in self._unarmed.values():
             due = group.machine.next_timeout()
             if due is not None:
@@ -293,7 +298,7 @@ class Groups(Generic[_M]):
         return deadlines[0][0] if deadlines else None
 
     def _armed(self, due: float, name: str) -> _Group[_M] | None:
-        """Return the group of an entry of the heap, or None if the entry is outdated."""
+        """Return the group `name` if it exists and its deadline is still `due`, otherwise None."""
         group = self._groups.get(name)
         return group if group is not None and group.due == due else None
 
@@ -356,7 +361,8 @@ class Groups(Generic[_M]):
     def unreachable(self, peer: str, now: float) -> None:
         """Report to all groups that `peer` is down.
 
-        Groups that `peer` led then elect new leaders, and groups can quiesce without `peer`.
+        Groups whose leader was `peer` then elect a new leader. Leaders no longer wait for `peer` to
+        catch up before they quiesce their groups.
 
         Quiescent groups send no heartbeats, so they detect a failure only through this call. Any
         later frame from `peer`, even a delayed frame, cancels the report. Repeat the report while

@@ -1,8 +1,8 @@
 """The messages between servers, one slotted class each, named as in the Raft paper.
 
 Messages are created on hot paths, so they are not frozen; treat them as immutable. `Raft` does not
-check the types of their fields, so the decoder must (`raft.codec` does). No field value of the
-correct type makes `Raft.receive` raise.
+check the types of their fields, so the decoder must check the types, as `raft.codec` does. If every
+field has the correct type, `Raft.receive` raises no exception, whatever the values are.
 
 To add a message, write its class, append it to `Message`, define its encoding in `raft.codec`, and
 add its handler to `raft.server.server.HANDLERS`. A server that does not support the new message
@@ -62,7 +62,7 @@ class Refusal(Enum):
 
 @attrs.define
 class _Message:
-    """The fields of all messages. Messages on the hot path declare these fields themselves."""
+    """The fields of all messages. For speed, the most frequent message classes redeclare them."""
 
     to: str
     source: str
@@ -71,7 +71,7 @@ class _Message:
 
 
 class AppendEntries(Value):
-    """Entries from the leader. A message without entries is a probe.
+    """Entries from the leader. A message without entries checks whether the logs match.
 
     Attributes:
         prev_index: Index of the entry that precedes `entries`.
@@ -111,9 +111,9 @@ class AppendEntriesResponse(Value):
         rejected: Whether the follower's log failed the consistency check.
         index: On success, the last index up to which the follower's durable log matches the
             leader's log. On rejection, the `prev_index` that did not match.
-        hint_index: On rejection, the index at which the leader should probe next. This is the
-            follower's last index at or before `index` whose term is not above the request's
-            `prev_term`.
+        hint_index: On rejection, the index at which the leader should probe next. The hint is the
+            follower's last entry that has an index of at most `index` and a term of at most the
+            request's `prev_term`.
         hint_term: On rejection, the term of the entry at `hint_index`; 0 if unknown.
         regressed: Whether the follower lost entries that it had acknowledged; if so, `index` is the
             last index that the follower is certain to have.
@@ -162,8 +162,8 @@ class Heartbeat(Value):
             conflicting entry.
         match: The last index that the receiver acknowledged in this term. A receiver with a shorter
             log has lost entries.
-        round: Number of the heartbeat round within the term, which the response repeats; 0 if the
-            message only updates `commit` and needs no response.
+        round: Number of the heartbeat round within the term. The response echoes this number. The
+            value is 0 if the message only updates `commit` and needs no response.
         quiesce: Whether the leader is stopping its heartbeats. If so, an up-to-date receiver stops
             its election timer.
     """
@@ -215,7 +215,8 @@ class _Candidacy(_Message):
         last_index: Index of the candidate's last entry.
         last_term: Term of the candidate's last entry.
         commit: The candidate's commit index.
-        commit_term: Term of the entry at `commit`. A receiver that has that entry commits it too.
+        commit_term: Term of the entry at `commit`. If the receiver's log contains that entry, the
+            receiver may advance its commit index to `commit`.
         priority: The candidate's priority.
     """
 
@@ -262,7 +263,7 @@ class RequestVoteResponse(_Vote):
 
 @attrs.define
 class RequestPreVote(_Candidacy):
-    """A query whether the receiver would vote for the sender in the future term `term`."""
+    """Asks whether the receiver would vote for the sender in the future term `term`."""
 
 
 @attrs.define

@@ -68,13 +68,13 @@ class Persist(Value):
         seq: The sequence number; the first is 1.
         hard_state: Replaces the stored hard state.
         snapshot: If not None, replaces the stored snapshot. Delete the entries up to its index.
-        entries: The entries to store, which replace all stored entries from `entries.first_index`
-            on. If `entries` is empty, no entry is replaced.
+        entries: The entries to store, which replace all stored entries at or after
+            `entries.first_index`. If `entries` is empty, no entry is replaced.
         truncate_from: If above 0, delete the entry at this index and all later ones.
-        chunks: Only with `Stored.streaming`: snapshot chunks to append to their files and sync
-            before the other fields are written.
-        obsolete_files: Only with `Stored.streaming`: snapshot files to delete once the rest of this
-            `Persist` is durable.
+        chunks: Snapshot chunks to append to their files. Sync those files before writing the other
+            fields. Empty unless `Stored.streaming` is true.
+        obsolete_files: Snapshot files to delete once the rest of this `Persist` is durable. Empty
+            unless `Stored.streaming` is true.
     """
 
     __match_args__ = (
@@ -131,8 +131,8 @@ class EntriesCommitted(Value):
     Each index is delivered once, without gaps, starting after `Stored.applied` or the last
     installed snapshot. A proposal's outcome is known when its `LogId` is delivered.
 
-    A witness has nothing to apply, and needs no application, because it stores commands as empty
-    entries.
+    A witness stores each command as an empty entry. A witness therefore has no commands to apply,
+    and needs no application.
 
     Attributes:
         entries: The newly committed entries, including internal entries. `commands()` returns only
@@ -154,9 +154,9 @@ class EntriesCommitted(Value):
 class SnapshotInstalled:
     """Replace the application's state with this snapshot.
 
-    The snapshot is either the leader's snapshot, which is now durable on this server, or the stored
-    snapshot. After a restart, the stored snapshot is the application's first event, unless
-    `Stored.applied` has reached the snapshot's index.
+    The snapshot is either the leader's snapshot, which is now durable on this server, or the
+    snapshot that this server loaded from disk at startup. After a restart, the stored snapshot is
+    the application's first event, unless `Stored.applied` has reached the snapshot's index.
     """
 
     snapshot: Snapshot
@@ -198,9 +198,10 @@ class ProposalsLost:
 class ProposalsExpired:
     """This server cannot determine the outcome of entries that it proposed as leader.
 
-    There are three causes: another leader's snapshot covers the entries, this server was removed
-    and receives no more entries, or its disk has stalled. With sessions (`raft.sessions`), the
-    commands can safely be proposed again at another server.
+    The event has three possible causes. A snapshot from another leader may have replaced the
+    entries, this server may have been removed from the cluster, or this server's disk may have
+    stalled. With sessions (`raft.sessions`), the commands can safely be proposed again at another
+    server.
 
     Attributes:
         ids: The IDs of the affected entries, which are consecutive and have the same term.
@@ -253,10 +254,10 @@ class LogRegression:
     """This server lost entries that it had acknowledged: its disk lost a write after a sync.
 
     The server continues to receive entries, but neither votes nor campaigns until it has been
-    demoted to a learner (or removed) and made a voter again. The server never votes in the term of
-    that membership change. If the server also lost a vote in a later term, it could vote twice in
-    that term. The only way to prevent a double vote is to replace the server with one that has a
-    new ID.
+    demoted to a learner (or removed) and made a voter again. Even then, the server does not vote in
+    the term in which that membership change was made. If the disk also lost the record of a vote
+    that the server cast in a later term, the server could vote twice in that later term. The only
+    way to prevent a double vote is to replace the server with one that has a new ID.
 
     Attributes:
         last_index: Index of the last entry in the local log.
@@ -299,7 +300,7 @@ class ReadFailure(Enum):
 class ReadReady:
     """The application's state is now recent enough to serve a read.
 
-    This event follows every `EntriesCommitted` that the read depends on.
+    `poll` returns this event after every `EntriesCommitted` that the read depends on.
 
     Attributes:
         read: The number that `read` returned.
@@ -397,8 +398,8 @@ class ConfigurationChanged:
     """A configuration took effect: its entry was applied, or a snapshot was installed.
 
     This event comes before the `EntriesCommitted` of later entries, and after the
-    `EntriesCommitted` of earlier entries. After a restart, the event follows the
-    `SnapshotInstalled` of the stored snapshot, with an empty `previous`.
+    `EntriesCommitted` of earlier entries. After a restart, this event also follows the
+    `SnapshotInstalled` of the stored snapshot. In that case, `previous` is an empty configuration.
 
     Attributes:
         configuration: The new configuration.

@@ -91,7 +91,7 @@ def unpack_strings(lengths: bytes, blob: bytes) -> tuple[bytes, ...]:
 
 
 def pack_entries(entries: Entries, *, portable: bool = False) -> Columns:
-    """Return entries as columns; `portable` is passed to `Configuration.encode`."""
+    """Encode entries as columns of bytes; `portable` is passed to `Configuration.encode`."""
     runs = entries.runs
     if len(runs) == 1:
         packed_runs = _ONE_RUN.pack(*runs[0])
@@ -102,7 +102,11 @@ def pack_entries(entries: Entries, *, portable: bool = False) -> Columns:
 
 
 def _pack_marks(marks: Sequence[Mark], *, portable: bool) -> tuple[bytes, bytes, bytes, bytes]:
-    """Return the indexes of empty entries, and the indexes, lengths and blob of configurations."""
+    """Encode the internal entries as four columns.
+
+    The first column holds the indexes of the empty entries. The other three hold the indexes, the
+    encoded lengths and the concatenated encodings of the configurations.
+    """
     empty = [index for index, configuration in marks if configuration is None]
     others = [
         (index, value.encode(portable=portable)) for index, value in marks if value is not None
@@ -118,8 +122,9 @@ def pack_supplement(entries: Entries, snapshot: Configuration | None) -> tuple[b
     """Return the supplement: extra array elements with the data that portable encodings omit.
 
     A portable encoding of a configuration omits the cluster ID and the removed server IDs. The
-    result is empty if no configuration has either. Otherwise the supplement contains the full
-    encoding of each configuration in `entries`, followed by the full encoding of `snapshot`.
+    result is empty if no configuration has a cluster ID or removed server IDs. Otherwise the
+    supplement contains the full encoding of each configuration in `entries`, followed by the full
+    encoding of `snapshot`.
 
     The supplement comes last in a message or a record, so a reader that does not support the
     supplement ignores it.
@@ -133,7 +138,10 @@ def pack_supplement(entries: Entries, snapshot: Configuration | None) -> tuple[b
 def apply_supplement(
     elements: Sequence[Any], entries: Entries, snapshot: Configuration | None
 ) -> tuple[Entries, Configuration | None]:
-    """Return `entries` and `snapshot`, completed from the supplement in `elements`, if any.
+    """Return `entries` and `snapshot` with their cluster IDs and removed server IDs restored.
+
+    `elements` is the result of `pack_supplement`. If `elements` contains no supplement, `entries`
+    and `snapshot` are returned unchanged.
 
     Raises:
         ValueError: The supplement is malformed, or belongs to different configurations.
@@ -214,7 +222,11 @@ def _unpack_marks(empty: bytes, configured: bytes, lengths: bytes, blob: bytes) 
 
 
 def _check_marks(marks: Sequence[Mark], first: int, payloads: Sequence[bytes]) -> None:
-    """Raise ValueError unless each mark has its own entry, and empty entries have no payload."""
+    """Raise `ValueError` if the list of internal entries is invalid.
+
+    Every index in `marks` must be unique and within the entries, and an entry that is marked as
+    empty must have no payload.
+    """
     if not marks or marks[0][0] < first or marks[-1][0] >= first + len(payloads):
         raise ValueError("a mark outside the range of entries")
     if any(index == next_index for (index, _), (next_index, _) in pairwise(marks)):

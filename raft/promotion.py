@@ -1,11 +1,12 @@
 """Deciding when a learner has caught up and can be promoted to a voter.
 
-Promoting a server before it has replicated the log reduces availability: no quorum that needs the
-server can commit until the server has caught up. The server's lag at one moment is a poor measure
-because the log keeps growing, so progress is measured in rounds. A round ends when the learner has
-all entries that the leader had at the start of the round. Rounds get shorter if the learner is
-faster than the log grows. A round shorter than the election timeout shows that the promotion costs
-no more availability than a leader failure.
+Promoting a server before it has replicated the log reduces availability: if the server is needed
+for a quorum, no entry can be committed until the server has caught up. The server's lag at one
+moment is a poor measure because the log keeps growing, so progress is measured in rounds. A round
+ends when the learner has all entries that the leader had at the start of the round. Rounds get
+shorter if the learner replicates entries faster than the leader appends them. Once a round is
+shorter than the election timeout, promoting the learner delays commits no longer than a leader
+failure would.
 
 `CatchUp` tracks one learner. Pass the leader's `Status` to `observe` regularly, for example after
 each `AppendEntriesResponse` or on a timer.
@@ -87,7 +88,7 @@ class CatchUp:
     def observe(self, status: Status, now: float) -> Readiness:
         """Check the learner's progress, and return whether the learner is ready for promotion.
 
-        A round is timed until the call that observes its end, so infrequent calls lengthen rounds.
+        Only this method detects the end of a round, so infrequent calls make rounds appear longer.
 
         Args:
             status: The leader's status.

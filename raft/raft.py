@@ -45,14 +45,15 @@ class Raft:
     queues outputs; `poll` returns the outputs one at a time. Keyword options follow the time.
 
     The driver handles each output at its own pace:
-    - `SendMessage`: send the message at any time, or drop it. No disk write has to precede it.
+    - `SendMessage`: send the message at any time, or drop it. The message depends on no pending
+      write.
     - `Persist`: write the state, in order, then call `persisted(seq)`. Several writes may share one
       sync (group commit). Outputs that depend on the write are withheld until then.
     - events: apply `EntriesCommitted` and `SnapshotInstalled` in order; the others are
       informational.
 
-    After a crash, create a new `Raft` from the durable state (`Stored`): everything up to the last
-    `persisted`, and any prefix of the later `Persist`s.
+    After a crash, create a new `Raft` from the durable state (`Stored`). That state must include
+    every `Persist` that was reported to `persisted`, and may include a prefix of the later ones.
 
     A new server does nothing until it is bootstrapped, asked for its vote, or sent entries by the
     leader of a cluster to which it was added.
@@ -174,7 +175,7 @@ class Raft:
 
     @property
     def configuration_index(self) -> int:
-        """Index of the current configuration's entry; see `expected_index` of `change`."""
+        """The log index of the current configuration, for use as `expected_index` in `change`."""
         return self._core.configuration_index
 
     @property
@@ -184,7 +185,7 @@ class Raft:
 
     @property
     def stats(self) -> Stats:
-        """Monotonically increasing counters."""
+        """This server's counters for metrics, which never decrease."""
         return self._core.stats
 
     def term_at(self, index: int) -> int | None:
@@ -273,7 +274,7 @@ class Raft:
     # --- inputs from network and disk --------------------------------------------------------
 
     def receive(self, message: Message, now: float) -> None:
-        """Handle a message from a peer. No field value makes this method raise.
+        """Handle a message from a peer. Invalid field values never cause an exception.
 
         The fields must have their declared types, which are not checked here: `raft.codec` checks
         them when it decodes, and a custom codec must do so as well.
@@ -298,8 +299,8 @@ class Raft:
     def unreachable(self, peer: str, now: float) -> None:
         """Report that a server is down, or that the connection to it broke.
 
-        A leader stops pipelining entries to `peer`, and may quiesce the group without `peer`. A
-        quiescent follower wakes if `peer` is its leader, and a quiescent leader wakes if it has
+        A leader stops pipelining entries to `peer`, and may quiesce the group even if `peer` lags.
+        A quiescent follower wakes if `peer` is its leader, and a quiescent leader wakes if it has
         lost its quorum. The report applies until `reachable` is called or a message from `peer`
         arrives.
         """
@@ -307,7 +308,7 @@ class Raft:
         self._server.unreachable(peer)
 
     def reachable(self, peer: str, now: float) -> None:
-        """Report that `peer` is reachable again. A quiescent leader wakes to replicate to it."""
+        """Report that `peer` is reachable again. A quiescent leader then resumes replication."""
         self._core.clock(now)
         self._server.reachable(peer)
 
@@ -465,7 +466,7 @@ class Raft:
         self._server.durability.discard_file(file.name)
 
     def snapshot_restored(self, index: int, now: float) -> None:
-        """Report that the application has finished restoring the streamed snapshot of `index`.
+        """Report that the application has restored the streamed snapshot that ends at `index`.
 
         The server keeps the file of every `SnapshotInstalled` until this call or the next
         `compact`, even after a later snapshot has arrived.
@@ -481,8 +482,8 @@ class Raft:
         """Bootstrap a new cluster: the configuration becomes the first entry of the log.
 
         Call this method on one voter, or on several voters with the same configuration. The other
-        servers receive the configuration from the leader. Never call it on a server that is to join
-        a cluster.
+        servers receive the configuration from the leader. Never call this method on a server that
+        will join an existing cluster.
 
         Without a `cluster_id`, a one-member cluster gets a random ID, and a larger cluster gets an
         ID derived from the configuration. Clusters with equal server IDs and addresses therefore
@@ -632,7 +633,7 @@ class Raft:
         return LogId(core.term, core.log.last_index)
 
     def _forced(self, configuration: Configuration) -> Configuration:
-        """Return `configuration` with missing details copied from the log's last configuration."""
+        """Return `configuration` with the current cluster ID, addresses and metadata filled in."""
         core = self._core
         if core.cluster_id and configuration.cluster_id not in ("", core.cluster_id):
             raise ValueError(f"the cluster ID is {core.cluster_id!r} and cannot change")
@@ -675,9 +676,10 @@ class Raft:
     def quiesce(self, now: float) -> bool:
         """Quiesce an idle group: stop its heartbeats and timers until the next activity.
 
-        Any proposal, read or change wakes the group, as does a message from a server that is awake.
-        Followers do not monitor the leader, so the driver must report a leader failure with
-        `unreachable`. A learner that restarts meanwhile discovers the leader when the group wakes.
+        A proposal, a read, a membership change or a message from an active server wakes the group.
+        Quiescent followers do not monitor the leader, so the driver must report a leader failure
+        with `unreachable`. A learner that restarts meanwhile discovers the leader when the group
+        wakes.
 
         Returns:
             Whether the group is quiescent. Only a leader can quiesce the group, and only if nothing

@@ -27,10 +27,11 @@ class HardState:
     Attributes:
         term: The current term.
         voted_for: The candidate that the server voted for in `term`, or None.
-        commit: An index known to be committed. The value may be stale, but is at least the commit
-            index at the time of the last `Persist` with entries. That lower bound is needed because
-            a server with a configuration entry in its log must know that the preceding
-            configuration is committed (`raft.server.applying`).
+        commit: An index known to be committed. The value may be lower than the server's actual
+            commit index. It is never lower than the commit index that the server had when it last
+            wrote entries. That lower bound is needed because a server with a configuration entry in
+            its log must know that the preceding configuration is committed
+            (`raft.server.applying`).
         regressed: Whether the server lost entries that it had acknowledged. Such a server may not
             vote until it has been demoted or removed, and then made a voter again.
     """
@@ -76,7 +77,7 @@ class SnapshotFile:
 
     @classmethod
     def referred_to(cls, data: SnapshotData) -> SnapshotFile | None:
-        """Return the file that `data` refers to, or None if `data` is an application's state."""
+        """Return the file that `data` refers to, or None if `data` is not a file reference."""
         found = _REFERENCE.fullmatch(bytes(data[:256]))
         if found is None:
             return None
@@ -100,7 +101,10 @@ class SnapshotChunk:
 
 
 class _NotTheState(bytes):
-    """A file reference for which `bytes()` raises, so that it cannot be mistaken for the state."""
+    """A reference to a snapshot file, which must not be mistaken for the application's state.
+
+    Calling `bytes()` on the reference raises an exception.
+    """
 
     __slots__ = ()
 
@@ -140,7 +144,11 @@ class Snapshot:
 
 
 def for_application(snapshot: Snapshot) -> Snapshot:
-    """Return an equal snapshot, for which `bytes(data)` raises if the snapshot is streamed."""
+    """Return `snapshot` in the form that is delivered to the application.
+
+    In a streamed snapshot, `data` is only a file reference. The result then wraps `data` so that
+    `bytes(data)` raises an exception. Any other snapshot is returned unchanged.
+    """
     return (
         snapshot if snapshot.file is None else evolve(snapshot, data=_NotTheState(snapshot.data[:]))
     )
@@ -151,8 +159,9 @@ class Stored:
     """The state that is read from disk when a server starts; a new server has none.
 
     The state is the combined result of all durable `Persist`s: the last hard state, the last
-    snapshot, and the entries. The entries of a later `Persist` replace all entries from their first
-    index on. Entries up to the snapshot's index may be left out.
+    snapshot, and the entries. The entries of a later `Persist` replace all existing entries at or
+    after that `Persist`'s `entries.first_index`. Entries up to the snapshot's index may be left
+    out.
 
     Attributes:
         hard_state: Term, vote and commit index.
@@ -160,7 +169,8 @@ class Stored:
         entries: The log after the snapshot. The entries may also overlap the snapshot.
         applied: The last index that the application's own durable state includes; 0 if the
             application keeps its state in memory. If `applied` is below the snapshot's index, the
-            server begins with `SnapshotInstalled`. Later committed entries are delivered again.
+            server first emits `SnapshotInstalled`. The server then delivers the committed entries
+            that the application's state does not include.
         streaming: Whether the storage handles `Persist.chunks` and `Persist.obsolete_files`. If
             true, the server uses streamed snapshots. `raft.wal.StreamingStorage` sets this field.
     """

@@ -1,4 +1,4 @@
-"""A base class for values that are created per entry and have a handwritten constructor.
+"""A base class for frequently created value objects, which have handwritten constructors.
 
 A handwritten constructor is five times faster when mypyc compiles it. mypyc cannot compile a
 constructor that attrs generates. All other values are attrs classes.

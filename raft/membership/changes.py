@@ -72,12 +72,12 @@ class _WithDetails(_OfOneServer):
 
 @attrs.frozen
 class AddVoter(_WithDetails):
-    """Add a voter. A learner is promoted, and an existing voter is unchanged."""
+    """Add a voter, or promote a learner. If the server is already a voter, it stays a voter."""
 
 
 @attrs.frozen
 class AddLearner(_WithDetails):
-    """Add a non-voting member. A voter is demoted, and an existing learner is unchanged."""
+    """Add a learner (a non-voting member), or demote a voter. A learner remains a learner."""
 
 
 @attrs.frozen
@@ -85,7 +85,7 @@ class AddWitness(_WithDetails):
     """Add a witness: a voter that stores no payloads and can never be the leader.
 
     A witness cannot become a full voter or a learner, even after its removal, because its log lacks
-    the commands. A replacement needs an empty disk and a new ID.
+    the commands. A server that replaces a witness needs an empty disk and a new ID.
     """
 
 
@@ -127,7 +127,7 @@ SingleChange: TypeAlias = VoteChange | Update
 
 
 class Transition(Enum):
-    """Whether a change goes through a joint configuration, and how it leaves that configuration."""
+    """Whether a change goes through a joint configuration, and how that configuration ends."""
 
     AUTO = "auto"
     """Like `IMPLICIT` if `Change.changes` has several items; otherwise make a simple change."""
@@ -155,10 +155,11 @@ class Change:
     """A membership change, which is proposed as one log entry.
 
     Attributes:
-        changes: The single changes that affect membership or votes, in order. A `Change` with
-            `Transition.AUTO` and no changes or updates leaves a joint configuration.
-        updates: The `UpdateMember` and `SetClusterId` changes, which are applied last. The
-            constructor also accepts them among `changes`.
+        changes: The single changes that affect membership or votes, in order. If `changes` and
+            `updates` are empty and `transition` is `Transition.AUTO`, the `Change` ends the current
+            joint configuration.
+        updates: The `UpdateMember` and `SetClusterId` changes, which are applied last. If the
+            constructor finds such changes in `changes`, it moves them to `updates`.
         transition: Whether to go through a joint configuration.
         context: Application-defined bytes, at most `CONTEXT_BYTES_MAX`. Snapshots do not store the
             context.
@@ -201,7 +202,7 @@ class Change:
 
     @property
     def leaves_joint(self) -> bool:
-        """Whether this change leaves a joint configuration; `context` is not considered."""
+        """Whether this change ends a joint configuration; `context` is not considered."""
         return not (self.changes or self.updates) and self.transition is Transition.AUTO
 
     @property
@@ -211,7 +212,7 @@ class Change:
 
 
 class ChangeRefusal(Enum):
-    """Why a change can't be made; the value is the text of the error."""
+    """Why a membership change was rejected. Each member's value is the error message."""
 
     ALREADY_JOINT = "config is already joint"
     NO_VOTERS = "can't make a zero-voter config joint"

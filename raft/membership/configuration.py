@@ -5,8 +5,8 @@ entering a joint configuration, and leaving a joint configuration. `raft.server`
 change may be proposed.
 
 A joint configuration has two sets of voters, and every decision needs a majority of each set. A
-voter that is demoted stays a voter of the old set until the joint configuration is left. Until
-then, the voter is listed in `learners_next`, and afterwards it is a learner.
+voter that is demoted stays a voter of the old set until the joint configuration is left. During the
+joint configuration, that voter is listed in `learners_next`. Afterwards, the server is a learner.
 
 Witnesses are an extension of the dissertation: they vote and acknowledge entries without storing
 payloads. No quorum may consist only of witnesses, so every committed payload is stored on at least
@@ -113,7 +113,7 @@ def _items(values: Mapping[str, Any]) -> Iterable[tuple[str, Any]]:
 
 
 def _only(values: Mapping[str, Any], servers: Collection[str]) -> dict[str, Any]:
-    """Return only the values that belong to `servers`."""
+    """Return the items of `values` whose keys are in `servers`."""
     return {server: value for server, value in values.items() if server in servers}
 
 
@@ -129,14 +129,16 @@ class Configuration:
     Attributes:
         voters: The voting members; in a joint configuration, the voters of the new configuration.
         voters_outgoing: Voters of the old configuration; empty unless joint.
-        learners: Servers that receive the log and don't vote; disjoint from both kinds of voters.
+        learners: Servers that receive the log but do not vote. No learner is in `voters` or
+            `voters_outgoing`.
         learners_next: Outgoing voters that become learners as soon as the joint configuration
             is left.
         witnesses: The servers in `voters` or `voters_outgoing` that store no payloads.
         auto_leave: Whether the leader leaves the joint configuration automatically.
         addresses: The address of each member that has one, in any format that the driver chooses.
         metadata: Application-defined bytes for each member that has any.
-        cluster_id: The cluster's ID, or "" if it has none. `Raft.bootstrap` generates a missing ID.
+        cluster_id: The cluster's ID, or "" if it has none. `Raft.bootstrap` generates an ID if this
+            attribute is empty.
         removed: The IDs of the last 1,024 removed servers, oldest first. The leader maintains this
             list.
 
@@ -261,8 +263,8 @@ class Configuration:
     def retiring(self, previous: Configuration) -> Configuration:
         """Return a copy of this configuration with `removed` updated from `previous`.
 
-        The new `removed` lists the members and removed IDs of `previous` that are not members of
-        this configuration, up to the last `MEMBERS_MAX`.
+        The new `removed` consists of `previous.removed` followed by `previous.members`, without the
+        members of this configuration. Only the last `MEMBERS_MAX` IDs are kept.
         """
         members = set(self.members)
         gone = [id_ for id_ in (*previous.removed, *previous.members) if id_ not in members]
@@ -275,8 +277,8 @@ class Configuration:
         (dissertation 4.1).
 
         Raises:
-            ChangeRefused: The configuration is joint, more than one voter would change, or a single
-                change is not allowed.
+            ChangeRefused: The configuration is joint, more than one voter would change, or one of
+                `changes` is not allowed.
         """
         if self.is_joint:
             raise ChangeRefused(ChangeRefusal.JOINT)
@@ -289,10 +291,10 @@ class Configuration:
     def enter_joint(
         self, changes: Iterable[SingleChange], *, auto_leave: bool = False
     ) -> Configuration:
-        """Return the joint configuration that leads from this one to the result of `changes`.
+        """Return the joint configuration of the current voters and the voters after `changes`.
 
         Raises:
-            ChangeRefused: The configuration is already joint or has no voters, or a single change
+            ChangeRefused: The configuration is already joint or has no voters, or one of `changes`
                 is not allowed.
         """
         if self.is_joint:
@@ -326,11 +328,12 @@ class Configuration:
     # --- encoding
 
     def encode(self, *, portable: bool = False) -> bytes:
-        """Return the configuration as bytes, in the lowest version that can represent it.
+        """Encode the configuration as bytes, using the oldest format version that can hold it.
 
         Args:
-            portable: Omit `cluster_id` and `removed`, so that a server that supports only version 1
-                can decode a configuration without addresses and metadata.
+            portable: Whether to omit `cluster_id` and `removed`. If the configuration also has no
+                addresses or metadata, a server that supports only format version 1 can then decode
+                the result.
         """
         votes = (
             self.voters,
@@ -529,7 +532,7 @@ class _Draft:
         self._add_learner(server)
 
     def _remove(self, server: str) -> None:
-        """Remove a server. An outgoing voter votes until the joint configuration is left."""
+        """Remove a server. An outgoing voter keeps its vote until the joint configuration ends."""
         self.voters.discard(server)
         self.learners.discard(server)
         self.learners_next.discard(server)

@@ -47,7 +47,8 @@ def majority(size: int) -> int:
 def quorum_reached(values: Sequence[Value], outgoing: Sequence[Value] = ()) -> Value:
     """Return the largest value that a quorum has reached.
 
-    Given the last durable index of each voter, the result is the index that may be committed.
+    For example, if `values` holds the last durable index of each voter, the result is the index
+    that may be committed.
 
     Args:
         values: The value that each voter has reached, such as an index, a heartbeat round or a
@@ -55,7 +56,8 @@ def quorum_reached(values: Sequence[Value], outgoing: Sequence[Value] = ()) -> V
         outgoing: The values of the voters of the old configuration; empty unless joint.
 
     Returns:
-        The smaller of the two voter sets' results; `INFINITY` if there are no voters.
+        The largest value that a majority of `values` and a majority of `outgoing` have both
+        reached. An empty set imposes no limit, so the result is `INFINITY` if both are empty.
 
     >>> quorum_reached([9, 5, 7])
     7

@@ -6,12 +6,13 @@ Entries are delivered once they are committed and locally durable, so an applica
 state is never ahead of its log.
 
 A configuration takes effect when its entry is delivered. Quorums of consecutive configurations
-overlap, so the only danger is an election under a configuration that is two changes old. No server
-can win such an election:
+overlap, so an election is unsafe only if the candidate's configuration is at least two changes out
+of date. No server can win such an election:
 - a leader appends a configuration only after the previous one has taken effect on the leader, and
   is therefore committed;
-- the message that carries the later configuration entry therefore also reports the earlier entry as
-  committed, and the receiver stores the entry and the commit index in the same `Persist`;
+- the message that carries the later configuration entry therefore also reports the earlier
+  configuration as committed. The receiver stores the later entry and the commit index in the same
+  `Persist`;
 - no server campaigns or becomes leader while a configuration that it knows to be committed has not
   taken effect;
 - so a candidate that is two changes behind lacks the later entry. The quorum that committed that
@@ -102,7 +103,10 @@ class Applying:
         self._hand_out(upto)
 
     def _hand_out(self, upto: int) -> None:
-        """Queue the entries up to `upto`, extending the last batch if it was not yet polled."""
+        """Queue the entries up to `upto` for delivery to the application.
+
+        If the last queued batch has not been polled yet, the entries are added to that batch.
+        """
         core = self._core
         if self._open is not None:
             self._open[1] = upto
@@ -124,7 +128,7 @@ class Applying:
         self._switched(previous)
 
     def _render_batch(self, batch: list[int]) -> EntriesCommitted:
-        """Return the event for a batch, splitting the batch at `committed_entries_max` entries."""
+        """Return an `EntriesCommitted` with at most `committed_entries_max` entries of `batch`."""
         core = self._core
         first, last = batch
         if self._open is batch:
@@ -137,12 +141,12 @@ class Applying:
         return EntriesCommitted(core.log.entries(first, last))
 
     def _fetch_entries(self, entries: Entries) -> EntriesCommitted:
-        """Return the event for a batch that was copied out of the log."""
+        """Return the `EntriesCommitted` for entries that were already copied out of the log."""
         self.fetched = entries.last_index
         return EntriesCommitted(entries)
 
     def _fetch_snapshot(self, snapshot: Snapshot) -> SnapshotInstalled:
-        """Return the event for a snapshot."""
+        """Return the `SnapshotInstalled` event for `snapshot`."""
         self.fetched = snapshot.index
         return SnapshotInstalled(for_application(snapshot))
 
@@ -157,7 +161,10 @@ class Applying:
         self._open = None
 
     def resume(self, applied: int) -> None:
-        """Queue the stored snapshot if it is ahead of `applied`, the application's own index."""
+        """At startup, deliver the stored snapshot if the snapshot's index is above `applied`.
+
+        `applied` is the last index that the application's durable state includes.
+        """
         core, snapshot = self._core, self._core.snapshot
         if snapshot is not None and applied < snapshot.index:
             self.fetched = max(applied, 0)

@@ -47,7 +47,7 @@ class Core:
         configuration_index: Index of the entry that contains `configuration`.
         cluster_id: The ID of this server's cluster, or "" while it is unknown.
         streaming: Whether snapshots from leaders are written to files.
-        nonce: A random number that is generated once per start.
+        nonce: A random number that is generated each time the server starts.
         role: Follower, pre-candidate, candidate or leader.
         leader: The leader of `term`, or None if it is not known.
         leader_heard_at: Time of the last message from a leader, in seconds.
@@ -89,8 +89,8 @@ class Core:
     def begin_stream(self, rng: Random) -> None:
         """Seed the private generator with one number from `rng` and the server's ID.
 
-        Otherwise, servers with equal seeds would choose equal election timeouts and split every
-        vote.
+        Without the ID, servers with equal seeds would choose equal election timeouts and split
+        every vote.
         """
         self.rng = Random(f"{rng.getrandbits(64):x} {self.id}")
         # Responses to requests from before a restart may still arrive. A random start makes it
@@ -134,7 +134,7 @@ class Core:
         return self._number
 
     def configuration_at(self, index: int) -> tuple[int, Configuration]:
-        """Return the index and the value of the last configuration at or before `index`.
+        """Return the last configuration at or before `index`, as (log index, configuration).
 
         `index` must not be below the snapshot's index.
         """

@@ -7,9 +7,9 @@ acknowledged entries, and a candidate's whole log. A message passed to `send_whe
 waits for all writes that are pending at that moment. Other messages, notably a leader's
 `AppendEntries`, are sent immediately, so the leader and the followers write in parallel.
 
-After a truncation, earlier writes no longer make the removed entries durable. An entry with the
-same index and term may be appended again, and is then durable only after its own write. This avoids
-an ABA problem.
+A write that was issued before a truncation does not count for the truncated indexes. If an entry
+with the same index and term is appended again, the entry is durable only when the new write
+completes. This rule avoids an ABA problem.
 
 Source: Raft paper figure 2 ("updated on stable storage before responding"); dissertation 10.2.1;
 etcd-io/raft's asynchronous storage writes. Deviation: etcd sends vote requests before the log that
@@ -118,14 +118,14 @@ class Durability:
         self._unsaved_from = min(self._unsaved_from, index)
 
     def compacted(self, snapshot: Snapshot) -> None:
-        """Queue a write of a local snapshot; the entries after it are unchanged."""
+        """Queue a write of a snapshot that this server took; later entries are unchanged."""
         self._snapshot = snapshot
         self._compaction = self._seq + 1, len(snapshot.data)
         self.changed()
 
     @property
     def compaction_size(self) -> int:
-        """The size of a local snapshot while it is being written; otherwise 0."""
+        """The size of the snapshot from `compact` that is being written; 0 if there is none."""
         seq, size = self._compaction
         return size if seq > self._confirmed else 0
 
@@ -151,7 +151,7 @@ class Durability:
         self.changed()
 
     def _take_back(self, index: int) -> None:
-        """Limit the durable index of all earlier writes to `index`.
+        """Stop treating entries after `index` as durable, even when pending writes complete.
 
         Waiting acknowledgements stay queued. Acknowledgements of earlier terms were already
         dropped, and the remaining acknowledgements cover entries of the current leader, which never
@@ -165,7 +165,7 @@ class Durability:
     # --- outputs
 
     def _render(self, _: None) -> Persist | None:
-        """Return a `Persist` of everything that is not yet written."""
+        """Return a `Persist` with all state changes since the previous `Persist`."""
         core, log = self._core, self._core.log
         self._queued = self._dirty = False
         seq = self._seq = self._seq + 1
@@ -200,7 +200,8 @@ class Durability:
     def acknowledge(self, leader: str, index: int) -> None:
         """Send the leader an acknowledgement of the entries up to `index` once they are durable.
 
-        Of the acknowledgements that wait for the same write, only the highest is sent.
+        If several acknowledgements wait for the same write, only the one with the highest index is
+        sent.
         """
         core, gate = self._core, self._gate
         if gate and gate[-1][0] == self._seq + self._dirty:

@@ -61,7 +61,10 @@ class EarlyMessages:
         return True
 
     def pop(self) -> AppendEntries | TimeoutNow | None:
-        """Remove and return the first message if the log has reached its index; else None."""
+        """Remove and return the buffered message that waits for the lowest log index.
+
+        The result is None if the log has not yet reached that index, or if the term has changed.
+        """
         first = min(self.messages)
         if self._term != self._core.term:
             self._forget()

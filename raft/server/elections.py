@@ -39,11 +39,12 @@ class Elections:
 
     Args:
         core: The state that all components share.
-        durability: Withholds votes and requests until the state that they report is durable.
-        applying: Notified of the commit indexes that votes carry.
+        durability: Withholds votes and vote requests until the state that they report is durable.
+        applying: Receives the commit indexes that vote requests and vote responses carry.
         begin_leading: Called when an election is won.
         end_leading: Called before a leader becomes a follower.
-        not_a_member: Called when a voter refused because its configuration lacks this server.
+        not_a_member: Called when a voter denied its vote because the voter's configuration does not
+            contain this server.
         restarted: Whether the server restarted from a stored state with a nonzero term.
     """
 
@@ -81,9 +82,9 @@ class Elections:
         The election timer restarts with a new random timeout, even if the later term came from a
         candidate that this server does not vote for. This behaviour matches etcd. In the paper, the
         timer keeps running. The restart gives the new term's candidate time to win, and makes
-        candidates that split the last vote choose new timeouts. A candidate cannot delay this
-        server for long in this way, because each delay requires a new term and a successful
-        pre-vote.
+        candidates that split the last vote choose new timeouts. A candidate cannot postpone this
+        server's campaign for long by causing such restarts, because each delay requires a new term
+        and a successful pre-vote.
         """
         core = self._core
         if core.role is LEADER:
@@ -124,7 +125,7 @@ class Elections:
         self._begin_leading()
 
     def _change_role(self, role: Role, cause: Cause) -> None:
-        """Set the role, drop the votes counted so far, and report the role if it is new."""
+        """Set the role, discard the counted votes, and emit `RoleChanged` if the role changed."""
         core = self._core
         self._votes.clear()
         previous, core.role = core.role, role
@@ -145,7 +146,7 @@ class Elections:
         self._waiting_since = core.now
 
     def on_reload(self, before: Config) -> None:
-        """Choose a new election timeout if the range changed, without restarting the timer."""
+        """Choose a new election timeout if a reload changed its range; the timer keeps running."""
         config, since = self._core.config, self._waiting_since
         timeouts = (before.election_timeout, before.election_timeout_limit)
         if timeouts != (config.election_timeout, config.election_timeout_limit):
@@ -261,7 +262,7 @@ class Elections:
         self._durability.send_when_durable(own)
 
     def _claims(self) -> tuple[int, int, int, int, int]:
-        """Return the candidate's fields that vote and pre-vote requests share."""
+        """Return this server's values for the fields that vote and pre-vote requests share."""
         core = self._core
         log = core.log
         return log.last_index, log.last_term, core.commit, core.commit_term, core.config.priority
@@ -299,7 +300,7 @@ class Elections:
         return result is WON and not self._has_unapplied_configuration()
 
     def _report_failure(self) -> None:
-        """Report that a campaign did not succeed."""
+        """Emit `ElectionFailed` with the voters that denied their votes."""
         core = self._core
         pre_vote = core.role is PRE_CANDIDATE
         votes = sorted(self._votes.items())
@@ -324,10 +325,10 @@ class Elections:
         Stickiness (dissertation 4.2.3) does not apply to a request from the leader itself, or to a
         request caused by a leadership transfer.
 
-        Without check-quorum, stickiness applies to no request, not even to a pre-vote. A leader
-        that has lost its quorum then never steps down, so the few servers still in contact with
-        that leader would block a new election. etcd makes the same exception, but dissertation 9.6
-        does not.
+        Without check-quorum, stickiness applies to no request, not even to a pre-vote. The reason
+        is that a leader without check-quorum does not step down when it loses its quorum. With
+        stickiness, the few servers still in contact with that leader would block a new election.
+        etcd makes the same exception, but dissertation 9.6 does not.
         """
         core = self._core
         transfer = type(message) is RequestVote and message.transfer
@@ -343,9 +344,10 @@ class Elections:
     def on_request(self, message: RequestVote | RequestPreVote) -> None:
         """Vote, at most once per term, for a candidate with an up-to-date log (paper 5.4.1).
 
-        The caller has already adopted the term of a `RequestVote`. A pre-vote request changes
-        neither the term nor the vote. The server votes even if its own configuration does not list
-        it as a voter, because the candidate's configuration may be newer.
+        For a `RequestVote`, the caller must already have advanced this server's term to the
+        request's term. A pre-vote request changes neither the term nor the vote. The server votes
+        even if its own configuration does not list it as a voter, because the candidate's
+        configuration may be newer.
         """
         core = self._core
         refusal = self._refusal(message)

@@ -79,14 +79,18 @@ class Following:
         self._durability.acknowledge(message.source, last_new)
 
     def _on_first_match(self, message: AppendEntries) -> None:
-        """Record that the logs agree in this term, and send the leader any nonzero priority."""
+        """Record that this server's log has matched the leader's log in the current term.
+
+        If this server's priority is not 0, also send the leader a heartbeat response that reports
+        the priority.
+        """
         self._agreed_term = message.term
         if self._core.config.priority:
             # The group may quiesce before the first heartbeat requests a response.
             self.respond(message.source, 0)
 
     def _comes_early(self, message: AppendEntries) -> bool:
-        """Return whether the entries arrived out of order, and were buffered.
+        """Buffer `message` if it may have arrived out of order; return whether it was buffered.
 
         The leader sends several messages at a time only after it has found where the logs agree.
         Until then, the leader waits for a response, so a mismatch cannot be due to reordering.
@@ -128,7 +132,11 @@ class Following:
         self._durability.changed(new.size)
 
     def _on_mismatch(self, message: AppendEntries) -> None:
-        """Reject mismatched entries with a hint index, unless they merely arrived early."""
+        """Handle an `AppendEntries` that failed the consistency check.
+
+        A message that arrived out of order is buffered. Any other message is rejected, and the
+        response contains the index at which the leader should probe next.
+        """
         core = self._core
         if self._comes_early(message):
             return
@@ -177,8 +185,9 @@ class Following:
     def _regress(self, message: Heartbeat) -> None:
         """Report the loss of acknowledged entries, and stop voting (see `LogRegression`).
 
-        The stored vote may be lost as well. A vote for a candidate that lacks the lost entries
-        could also cause committed entries to be overwritten.
+        The server must not vote, because the disk may also have lost the record of its last vote. A
+        vote for a candidate that lacks the lost entries could also cause committed entries to be
+        overwritten.
         """
         core = self._core
         if not core.regressed:

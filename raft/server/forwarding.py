@@ -90,7 +90,7 @@ class Forwarding:
         return self._append(payloads, sum(map(len, payloads)), self._core.now)
 
     def _append(self, payloads: tuple[bytes, ...], size: int, now: Time) -> LogIds:
-        """Propose as the leader; return the proposals' log positions."""
+        """Append `payloads` to this leader's log, and return the `LogIds` of the new entries."""
         assert self.leader is not None
         first = self.leader.propose(payloads, size, now)
         return LogIds(self._core.term, first, first + len(payloads) - 1)
@@ -139,7 +139,7 @@ class Forwarding:
         self._core.emit(ForwardFinished(number, outcome, ids, reason, self._core.leader))
 
     def next_timeout(self) -> float | None:
-        """Return when the oldest batch expires, or None."""
+        """Return the time at which the oldest batch expires, or None if no batch is pending."""
         return next(iter(self.batches.values())).due if self.batches else None
 
     def handle_timeout(self) -> None:

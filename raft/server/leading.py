@@ -1,4 +1,4 @@
-"""A leader's tasks other than replication: proposals, changes, timers, transfers, quiescence.
+"""A leader's handling of proposals, membership changes, timers, transfers and quiescence.
 
 This module holds all leader-only state. A new `Leader` is created for each term won, so no state
 leaks from one leadership into the next.
@@ -83,7 +83,7 @@ class Leader:
     # --- proposals
 
     def propose(self, payloads: tuple[bytes, ...], size: int, now: Time) -> int:
-        """Append proposals of `size` bytes to the log and start replicating them.
+        """Append `payloads`, whose total size is `size` bytes, and start replicating them.
 
         Returns:
             The index of the first entry.
@@ -179,7 +179,7 @@ class Leader:
             self.change(Change.leave_joint(), None, self._core.now)
 
     def on_configuration(self) -> None:
-        """Apply a new configuration, or step down if this server is no longer electable."""
+        """Handle a new configuration; step down if it removes or demotes this server."""
         core, replication = self._core, self.replication
         replication.update_members(core.log.last_index + 1)
         if not core.configuration.is_electable(core.id):
@@ -193,7 +193,7 @@ class Leader:
         self.rounds.confirm()
 
     def _leave(self) -> None:
-        """Send the followers the commit index and step down, once this server is not electable.
+        """Send the followers the commit index and step down, after a removal or a demotion.
 
         The electable follower that was sent the most entries is asked to campaign immediately, so
         the cluster need not wait for an election timeout.
@@ -335,7 +335,7 @@ class Leader:
         )
 
     def quiesce(self) -> bool:
-        """Quiesce the group if all reachable members are up to date; return whether it did."""
+        """Quiesce the group if all reachable members are up to date; return True on success."""
         core = self._core
         peers = [peer for peer in self.replication.peers.values() if peer.id not in core.down]
         last = core.log.last_index

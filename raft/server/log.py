@@ -29,7 +29,9 @@ ENTRY_OVERHEAD = 48
 
 
 class Log:
-    """Consecutive entries that follow a base entry, of which only the index and term are stored.
+    """The consecutive log entries that are in memory.
+
+    The entry before the first one is called the base. Only the base's index and term are stored.
 
     Attributes:
         base_index: Index before the first entry in memory; 0 if nothing was compacted.
@@ -85,7 +87,11 @@ class Log:
         return self._memo
 
     def entries_within(self, first: int, last: int, count_max: int, size_max: int) -> Entries:
-        """Return the entries from `first` to `last` that fit the limits, but at least one entry."""
+        """Return the longest prefix of the entries from `first` to `last` that fits the limits.
+
+        The limits are `count_max` entries and `size_max` bytes. The result has at least one entry,
+        even if that entry exceeds `size_max`.
+        """
         if last >= first + count_max:
             last = first + count_max - 1
         found = self.entries(first, last)
@@ -98,10 +104,10 @@ class Log:
         return found.between(first, first + max(fitting, 1) - 1)
 
     def base_within(self, first: int, last: int, size_max: int) -> int:
-        """Return the lowest base index from `first` on that keeps at most `size_max` bytes.
+        """Return the index up to which to compact so that at most `size_max` bytes remain.
 
-        Only the entries after that index, up to `last`, are counted. An entry's size is its payload
-        size plus `ENTRY_OVERHEAD`.
+        The result is the lowest such index that is at least `first`. Entries after `last` are not
+        counted. An entry's size is its payload size plus `ENTRY_OVERHEAD`.
         """
         begin = first - self.base_index
         payloads = self._payloads[begin : last - self.base_index]
@@ -109,7 +115,7 @@ class Log:
         return last - bisect_right(list(sizes), size_max)
 
     def marks(self, first: int, last: int) -> tuple[Mark, ...]:
-        """Return the marks of the entries from `first` to `last`."""
+        """Return (index, configuration or None) for each internal entry from `first` to `last`."""
         return slice_marks(self._marks, first, last) if first <= self.last_mark else ()
 
     def has_configuration(self, first: int, last: int) -> bool:
@@ -117,7 +123,10 @@ class Log:
         return any(configuration is not None for _, configuration in self.marks(first, last))
 
     def configuration_at(self, index: int) -> tuple[int, Configuration] | None:
-        """Return the last configuration at or before `index` and its index, if it is in memory."""
+        """Return the last configuration at or before `index`, as (log index, configuration).
+
+        The result is None if no such configuration entry is in memory.
+        """
         for at, configuration in reversed(self.marks(self.base_index + 1, index)):
             if configuration is not None:
                 return at, configuration
@@ -130,7 +139,7 @@ class Log:
     # --- appending as a leader
 
     def append(self, term: int, payloads: tuple[bytes, ...], size: int = -1) -> Entries:
-        """Append the application's entries of one term; return them."""
+        """Append one command entry of `term` for each payload, and return the new entries."""
         first = self._grow(term, payloads)
         self._memo = Entries(first, ((first, term),), payloads, (), size)
         return self._memo
@@ -145,7 +154,7 @@ class Log:
         return index
 
     def _grow(self, term: int, payloads: tuple[bytes, ...]) -> int:
-        """Append payloads; return the index of the first."""
+        """Append one entry of `term` for each payload; return the first new entry's index."""
         assert term >= self.last_term
         first = self.last_index + 1
         if not self._runs or term != self.last_term:
@@ -160,8 +169,9 @@ class Log:
     def first_missing(self, entries: Entries) -> int:
         """Return the index of the first of `entries` that the log lacks, or 0 if it has all.
 
-        Terms never decrease along a log, so a run matches if both of its ends match. `entries` must
-        not be empty, and the log must contain the entry that precedes `entries`.
+        Terms never decrease along a log, so consecutive entries of one term all match if the first
+        and the last of them match. `entries` must not be empty, and the log must contain the entry
+        that precedes `entries`.
         """
         ends = [*(first - 1 for first, _ in entries.runs[1:]), entries.last_index]
         for (first, term), last in zip(entries.runs, ends, strict=True):
@@ -199,7 +209,7 @@ class Log:
         self.last_term = self._runs[-1][1] if self._runs else self.base_term
 
     def last_not_above(self, index: int, term: int) -> tuple[int, int]:
-        """Return the last index at or before `index` whose term is not above `term`, and its term.
+        """Return (index, term) of the last entry that exceeds neither `index` nor `term`.
 
         The result is the highest index at which this log can match a log that has `term` at
         `index`. The returned term is 0 if the entry is compacted.

@@ -24,7 +24,7 @@ _RUN_SIZE = 16
 
 
 def _header_size(to: str, source: str) -> int:
-    """Return the maximum size of a message without content."""
+    """Return the maximum encoded size of a message, excluding its entries or snapshot data."""
     return _HEADER_SIZE + len(to.encode()) + len(source.encode())
 
 
@@ -36,7 +36,10 @@ def _configuration_size(configuration: Configuration) -> int:
 def trim_entries(
     entries: Entries, size_max: int, to: str, source: str, *, is_witness: bool
 ) -> Entries:
-    """Return the longest prefix of `entries` that fits an `AppendEntries`; at least one entry."""
+    """Return the longest prefix of `entries` whose `AppendEntries` fits in `size_max` bytes.
+
+    The result has at least one entry, even if that entry does not fit.
+    """
     if size_max < ENCODED_LIMIT_MIN:
         return entries
     room = size_max - _header_size(to, source)
@@ -58,7 +61,7 @@ def trim_entries(
 
 
 def chunk_size(config: Config, configuration: Configuration, to: str, source: str) -> int:
-    """Return the size of the chunks of a snapshot that has `configuration`.
+    """Return the chunk size for sending a snapshot whose configuration is `configuration`.
 
     If the header alone exceeds `Config.append_size_max`, the result is
     `Config.snapshot_chunk_size`, because smaller chunks would not fit either.

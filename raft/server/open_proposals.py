@@ -86,10 +86,11 @@ class OpenProposals:
         """Report the outcomes that can be inferred from a snapshot that replaces the log.
 
         Args:
-            index: Last index of the snapshot. The outcome of entries before it stays unknown.
-            term: Term of the entry at `index`. This server's proposals from `index` on are lost in
-                two cases: its proposal at `index` has a term other than `term`, or the proposals
-                have a term earlier than `term`.
+            index: Last index that the snapshot covers. Proposals at lower indexes are reported as
+                expired, because their outcome is unknown.
+            term: Term of the entry at `index`. If this server's proposal at `index` has a different
+                term, that proposal and the following ones are lost. Proposals after `index` are
+                also lost if their term is earlier than `term`.
         """
         ranges, self.ranges = self.ranges, []
         for ids in ranges:

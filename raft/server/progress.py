@@ -38,7 +38,7 @@ class Progress:
             paper's matchIndex). Invariant: match < next.
         next: Index of the next entry to send (nextIndex).
         state: The replication state: PROBE, REPLICATE or SNAPSHOT.
-        paused: In PROBE, whether a probe is waiting for its response.
+        paused: Whether a probe is waiting for its response; used only in the PROBE state.
         probe_due: Whether to send a message even without new entries, because the last responses
             may have been lost.
         sent_commit: The last commit index that was sent to the follower.
@@ -48,10 +48,11 @@ class Progress:
         is_witness: Whether the follower is a witness, which receives no payloads.
         ends: The last index of each unacknowledged message with entries, in order.
         inflight_size: Total size of the entries in the unacknowledged messages, in bytes.
-        queued: Whether the output queue holds an intent to send to this follower.
+        queued: Whether `intent` is in the output queue.
         gone: Whether leadership has ended or the follower was removed. If so, nothing more is sent.
-        intent: The reusable intent that sends to this follower.
-        sending: The snapshot that is being sent, in SNAPSHOT.
+        intent: The reusable output queue item that builds the next message to this follower when
+            the item is polled.
+        sending: The snapshot transfer in progress; used only in the SNAPSHOT state.
         snapshot_index: Index of the last snapshot sent to the follower; 0 once the follower has
             caught up.
         rejected_size: Size of the last snapshot that the follower rejected. None if the follower
@@ -111,7 +112,7 @@ class Progress:
         self.inflight_size = 0
 
     def sent(self, last: int, size: int) -> None:
-        """Record that a message with entries up to `last` was sent, in REPLICATE."""
+        """Record that a message with entries up to `last` was sent in the REPLICATE state."""
         self.next = last + 1
         self.ends.append(last)
         self._sizes.append(size)

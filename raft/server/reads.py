@@ -4,9 +4,9 @@ This module holds the pending reads of the local application and, on a leader, o
 
 A read is linearizable at a leader's commit index if a quorum confirms that server's leadership
 after the read began. The leader therefore records its commit index and starts a heartbeat round,
-which is shared by all reads that begin before the round is polled. The read may proceed once a
-quorum has acknowledged the round and the index is applied. A leader does not know the commit index
-until it has committed an entry of its own term, even in a single-server cluster.
+which is shared by all reads that begin before the driver polls the round's heartbeats. The read may
+proceed once a quorum has acknowledged the round and the index is applied. A leader does not know
+the commit index until it has committed an entry of its own term, even in a single-server cluster.
 
 A read is retried when the leader changes or a response may have been lost, so it fails only by
 timing out.
@@ -102,7 +102,7 @@ class Reads:
             core.outputs.append(self._intent)
 
     def _render(self, _: None) -> SendMessage | None:
-        """Return the request to the leader. No further read can join this request."""
+        """Return the queued `ReadIndex` message. Reads that begin later need a new message."""
         core, number = self._core, self._joinable
         self._joinable = None
         if number is None:
@@ -165,10 +165,10 @@ class Reads:
             self._ask()
 
     def on_heartbeat(self) -> None:
-        """Resend the requests that the leader rejected or ignored for half an election timeout.
+        """Resend the `ReadIndex` requests that the leader rejected or has not responded to.
 
-        A request that received no response is resent with the same request number, so a late
-        response is still valid.
+        A request without a response is resent after half an election timeout. The request keeps its
+        number, so a late response is still valid.
         """
         core = self._core
         self._ask()
@@ -213,7 +213,10 @@ class Reads:
             core.emit(ReadReady(number, index))
 
     def on_read_index(self, message: ReadIndex) -> None:
-        """Serve a follower's request. A non-leader or an overloaded leader rejects it."""
+        """Serve a follower's `ReadIndex` request.
+
+        The request is rejected if this server is not the leader or has too many pending reads.
+        """
         core = self._core
         waiting = len(self.unconfirmed) + len(self.postponed)
         if self.leader is None or waiting >= core.config.reads_max:
@@ -241,7 +244,7 @@ class Reads:
     # --- time
 
     def next_timeout(self) -> float | None:
-        """Return when the oldest read expires, or None."""
+        """Return the time at which the oldest read expires, or None if no read is pending."""
         return self._deadlines[0][0] if self._deadlines else None
 
     def handle_timeout(self) -> None:

@@ -1,10 +1,10 @@
-"""The leader's side of replication: send followers their missing entries, and commit.
+"""The leader's side of replication, which sends entries and advances the commit index.
 
 This module holds the followers' progress, builds their messages and applies the commit rule.
 
-Messages are built lazily. A follower with pending updates gets one intent in the output queue, and
-all its updates are batched when the intent is polled. A thousand proposals between two polls
-therefore become one message per follower.
+Messages are built lazily. The output queue holds one placeholder (an "intent") for each follower
+with pending updates. When the driver polls the placeholder, all of that follower's updates are
+batched. A thousand proposals between two polls therefore become one message per follower.
 
 Source: Raft paper 5.3, 5.4.2 and figure 2 (rules for leaders); dissertation 10.2.1; etcd-io/raft
 raft.go for the handling of each response.
@@ -109,7 +109,10 @@ class Replication:
     # --- quorums
 
     def committed_index(self) -> int:
-        """Return the highest index that is durable on a quorum, this server included."""
+        """Return the highest index that is durable on a quorum of the voters.
+
+        If this server is a voter, its durable index counts like a follower's match index.
+        """
         self._own.match = self._durability.index
         matches = []
         for voter in self._voters:
@@ -132,7 +135,7 @@ class Replication:
         return min(heard_at, self._core.now)
 
     def try_commit(self) -> None:
-        """Commit the entries that a quorum has, if the last is from this term (paper 5.4.2).
+        """Commit up to the last entry that a quorum has, if its term is current (paper 5.4.2).
 
         Entries of earlier terms are committed indirectly, never by counting replicas: another
         leader could still replace them (figure 8).
@@ -234,7 +237,11 @@ class Replication:
         return self._begin_snapshot(peer) if first <= log.base_index else self._append_message(peer)
 
     def _next_probe(self, peer: Progress) -> AppendEntries | InstallSnapshot | None:
-        """Return a probe for the point where the logs match, with entries if there are any."""
+        """Return an `AppendEntries` that tests whether the logs match at `peer.next - 1`.
+
+        The message carries the follower's next entries, if there are any. If those entries are
+        compacted, a snapshot transfer begins instead. The result is None if no probe is due.
+        """
         log = self._core.log
         first, last = peer.next, log.last_index
         if peer.paused or (first > last and not peer.probe_due and peer.match == first - 1):
@@ -280,8 +287,9 @@ class Replication:
         """Return the index up to which the log may be compacted, at most `base`.
 
         A follower that received a snapshot needs the entries after it until it has caught up. Those
-        entries are kept while the follower is responsive, up to `Config.trailing_size_max`.
-        Otherwise each snapshot would be out of date by the time it is installed.
+        entries are kept while the follower is responsive, up to `Config.trailing_size_max`. Without
+        those entries, the follower would need another snapshot as soon as it had installed the
+        previous one.
         """
         core, needed = self._core, base
         assert core.snapshot is not None
@@ -370,7 +378,7 @@ class Replication:
             self._caught_up(peer)
 
     def _leave_state(self, peer: Progress, index: int) -> None:
-        """Enter REPLICATE if the follower matched the probe or needs no more snapshot chunks.
+        """Enter REPLICATE if the follower accepted the probe or needs no more snapshot chunks.
 
         The follower needs no more chunks if the leader's log has the entries after `peer.match`, or
         if the follower has the whole snapshot. The leader then sends entries or a newer snapshot.
@@ -385,7 +393,11 @@ class Replication:
     def peer_of(
         self, message: AppendEntriesResponse | HeartbeatResponse | InstallSnapshotResponse
     ) -> Progress | None:
-        """Return the progress of a response's sender, or reject a response from a non-member."""
+        """Return the `Progress` of a response's sender, or None if the sender is not a member.
+
+        A response from a non-member is rejected, unless the sender was just removed and has not yet
+        been notified of its removal.
+        """
         peer = self.peers.get(message.source)
         if peer is None:
             peer = self._departed.get(message.source)
@@ -427,7 +439,7 @@ class Replication:
         peer.is_regressed = is_regressed
 
     def on_heartbeat_response(self, peer: Progress, round_heard: int) -> None:
-        """Record the acknowledged heartbeat round, and probe for lost entries or chunks."""
+        """Record the acknowledged heartbeat round, and retry sending if the follower lags."""
         peer.round = max(peer.round, round_heard)
         if peer.state is SNAPSHOT:
             if peer.sending.retry(self._core.now):

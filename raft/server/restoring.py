@@ -52,7 +52,8 @@ def restore(core: Core, stored: Stored) -> LogRegression | None:
 def _committed_cluster_id(core: Core) -> str:
     """Return the cluster ID of any committed configuration, or "" if none has an ID.
 
-    A configuration that passed through a server without support for cluster IDs lacks the ID.
+    The latest configuration may lack the ID, if a server that does not support cluster IDs
+    replicated that configuration.
     """
     found = [value for _, value in core.log.marks(core.log.first_index, core.commit)]
     found.append(None if core.snapshot is None else core.snapshot.configuration)
@@ -69,7 +70,7 @@ def _check_hard_state(state: HardState) -> None:
 
 
 def _check_terms(entries: Entries) -> None:
-    """Reject entries whose terms are below 1 or decrease."""
+    """Raise `StoredInvalid` if the entries' terms are below 1 or decrease."""
     runs = entries.runs
     if not entries.payloads:
         return
@@ -83,7 +84,7 @@ def _check_terms(entries: Entries) -> None:
 
 
 def _check_snapshot(snapshot: Snapshot, term: int) -> None:
-    """Reject a snapshot that is inconsistent with this server's state."""
+    """Raise `StoredInvalid` if the snapshot's term or configuration index is out of range."""
     if not 1 <= snapshot.term <= term:
         raise StoredInvalid(f"a snapshot of term {snapshot.term} in term {term}")
     if not 0 <= snapshot.configuration_index <= snapshot.index:

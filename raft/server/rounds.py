@@ -7,7 +7,7 @@ proves that its sender followed this leader at some time after the round began. 
 responses confirms the reads that began before the round, and grants a lease from the round's start.
 
 Source: Raft dissertation 6.4 and 6.4.1. Deviation: as in the dissertation, a lease starts when the
-round is sent. etcd-io/raft counts from the acknowledgement.
+round is sent. In etcd-io/raft, the lease starts when the round is acknowledged.
 """
 
 from __future__ import annotations

@@ -117,7 +117,7 @@ class Server:
     # --- time and disk -----------------------------------------------------------------------
 
     def next_timeout(self) -> float | None:
-        """Return the time of the next timer, or None."""
+        """Return the time at which the next timer is due, or None if no timer is running."""
         leader = self.leader
         due = self.elections.next_timeout() if leader is None else leader.next_timeout()
         reads, transfer, forwarding = self.reads, self.transfer, self.forwarding
@@ -205,7 +205,9 @@ class Server:
             handler(self, message)
 
     def _is_foreign(self, message: Message) -> bool:
-        """Return whether a message with a different cluster ID comes from another cluster.
+        """Return whether `message` comes from another cluster.
+
+        The caller has found that the message's cluster ID differs from this server's cluster ID.
 
         A message without an ID is accepted, because its sender may not know the ID yet, or may not
         support IDs. A server with an empty log and no cluster ID joins the cluster of the first
@@ -245,7 +247,7 @@ class Server:
             HANDLERS[type(message)](self, message)
 
     def admit(self, message: Message) -> bool:  # noqa: PLR0911  # a return for each rule
-        """Compare terms as every server must (paper 5.1); return whether to handle the message."""
+        """Apply the term rules of paper 5.1 to `message`; return whether to handle the message."""
         core, term, kind = self.core, message.term, type(message)
         if term == core.term > 0:
             return True
@@ -287,7 +289,10 @@ class Server:
     # --- current-term messages ---------------------------------------------------------------
 
     def _from_leader(self, message: Message) -> bool:
-        """Return whether to accept a leader's message; reject it if this server is the leader."""
+        """Return whether to accept a message that only the current term's leader may send.
+
+        The message is rejected if this server is itself the leader.
+        """
         if self.leader is not None:
             self.core.reject(message, "another leader in our term")
             return False
@@ -386,7 +391,7 @@ class Server:
             self._proposals.abandon(core.term, leader.first_index + 1)
 
     def _on_leader_changed(self, leader: str | None) -> None:
-        """Notify the components that wait for a leader."""
+        """Notify the pending leadership transfer and the pending reads that the leader changed."""
         self.transfer.leader_changed(leader)
         self.reads.on_leader_changed()
 

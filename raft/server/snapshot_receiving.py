@@ -134,7 +134,7 @@ class SnapshotReceiving:
         )
 
     def on_applied(self) -> None:
-        """Drop a partial snapshot if its entries were applied meanwhile."""
+        """Discard a partly received snapshot if this server has applied the log up to its index."""
         if self._identity[0] <= self._core.applied:
             self._forget()
 

@@ -82,10 +82,10 @@ class SnapshotSending:
     def acknowledged(self, offset: int, now: float) -> bool:
         """Record the receiver's offset; return whether there may be something to send.
 
-        A lower offset means that the receiver lost data in a crash, and a repeated offset means
-        that the next chunk was lost. Reordered responses can resemble either case, and every resent
-        chunk causes another response. A chunk is therefore resent at most once per heartbeat
-        interval.
+        An offset below `acked` means that the receiver lost data in a crash. An offset equal to
+        `acked` means that the next chunk was lost. Reordered responses can resemble either case,
+        and every resent chunk causes another response. A chunk is therefore resent at most once per
+        heartbeat interval.
         """
         if not 0 <= offset <= self.size:
             return False
@@ -103,7 +103,10 @@ class SnapshotSending:
         return True
 
     def retry(self, now: float) -> bool:
-        """Resend chunks that the receiver lacks, or has not acknowledged in an election timeout.
+        """Prepare to resend chunks that appear to be lost.
+
+        A chunk appears to be lost if the receiver reported it as missing, or if the transfer has
+        made no progress for an election timeout.
 
         The leader calls this method for each heartbeat response. The result is whether there may be
         a chunk to send.

@@ -45,7 +45,7 @@ class SnapshotRetention:
         self._restoring = {name: at for name, at in self._restoring.items() if at > index}
 
     def collect(self, sending: Collection[str]) -> None:
-        """Delete the files that are no longer needed; `sending` names those being sent."""
+        """Delete unneeded snapshot files; `sending` lists the files being sent to followers."""
         snapshot = self._core.snapshot
         current = None if snapshot is None else snapshot.file
         for name in list(self.files):

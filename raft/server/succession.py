@@ -38,7 +38,11 @@ class DiskWatch:
         self._since = 0.0
 
     def has_stalled(self) -> bool:
-        """Return whether the disk has been behind, and finished no write, for the disk timeout."""
+        """Return whether the leader's disk has stalled.
+
+        The disk has stalled if it lacks committed entries and has finished no write for
+        `Config.disk_timeout`.
+        """
         core, durability = self._core, self._durability
         if durability.index >= core.commit:
             return False

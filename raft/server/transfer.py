@@ -42,7 +42,7 @@ class Transfer:
             self.end(TransferOutcome.COMPLETED if completed else TransferOutcome.STEPPED_DOWN)
 
     def next_timeout(self) -> float | None:
-        """Return when the transfer times out, or None."""
+        """Return the time at which the transfer times out, or None if no transfer is pending."""
         return None if self.to is None else self._due
 
     def handle_timeout(self) -> None:

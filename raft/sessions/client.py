@@ -12,7 +12,7 @@ from raft.sessions.requests import OUTSTANDING_MAX, Command, encode_request
 
 
 class SessionFull(RaftError):
-    """The session's window of serials is full; wait for the oldest command's response.
+    """The session cannot accept a new command until its oldest command has received a response.
 
     Attributes:
         oldest: Serial of the oldest command in flight.
@@ -28,8 +28,8 @@ class Session:
 
     Args:
         id: The session ID from `SessionRegistered`.
-        outstanding_max: Maximum number of commands in flight; at most the table's
-            `outstanding_max`.
+        outstanding_max: Maximum number of commands in flight. Must not exceed the `outstanding_max`
+            of the servers' `Sessions` table.
 
     >>> from raft.sessions.requests import decode_request
     >>> session = Session(5)
@@ -61,15 +61,15 @@ class Session:
 
     @property
     def outstanding(self) -> tuple[int, ...]:
-        """Serials of the commands in flight, in order."""
+        """The serial numbers of the commands in flight, in order."""
         return tuple(self._outstanding)
 
     def command(self, payload: bytes) -> tuple[int, bytes]:
-        """Return the serial of a new command, and the payload to propose for it.
+        """Start a new command; return its serial number and the encoded request to propose.
 
         Raises:
-            SessionFull: The new serial would be `outstanding_max` or more above the oldest serial
-                in flight.
+            SessionFull: The new serial number would exceed the oldest serial number in flight by
+                `outstanding_max` or more.
         """
         if not isinstance(payload, bytes):
             raise TypeError(f"payload must be bytes, not {type(payload).__name__}")

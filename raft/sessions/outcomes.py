@@ -1,4 +1,4 @@
-"""The outcomes of requests in the log, which are the same on every replica.
+"""The outcomes of applying session requests. Every replica computes the same outcomes.
 
 `raft.sessions.table` returns these values.
 """
@@ -87,14 +87,14 @@ class SerialStale(_OfCommand):
 class SerialAhead(_OfCommand):
     """The command was not executed, because its serial is outside the session's window.
 
-    The serial is at least `outstanding_max` above the lowest unacknowledged serial. The client may
-    retry the command later.
+    The command's serial number exceeds the session's lowest unacknowledged serial number by
+    `outstanding_max` or more. The client may retry the command later.
     """
 
 
 @attrs.frozen
 class RequestMalformed:
-    """The entry is not a valid request of this version, and had no effect.
+    """The entry is not a valid session request in a supported format version, and had no effect.
 
     Attributes:
         reason: A description of the error, which is the same on every replica.

@@ -1,4 +1,4 @@
-"""The requests of sessions, which clients write into the log, and their encoding.
+"""The session requests that clients propose as log entries, and their encoding.
 
 `raft.sessions.client` creates the requests, and `raft.sessions.table` applies them.
 
@@ -136,9 +136,10 @@ def decode_request(data: bytes) -> Request:
     """Decode the result of `encode_request`.
 
     Raises:
-        ValueError: `data` is not a request of this version, or has extra elements (a request must
-            mean the same to every replica). The error message is constant because it becomes the
-            entry's result, which must not depend on the replica's Python or msgpack version.
+        ValueError: `data` is malformed, has an unsupported version, or has extra elements. Extra
+            elements are rejected because every replica must interpret a request identically. The
+            error message is constant because it becomes the entry's result, which must not depend
+            on the replica's Python or msgpack version.
     """
     try:
         elements = msgpack.unpackb(data, use_list=False, max_array_len=6, max_map_len=0)

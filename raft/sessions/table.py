@@ -60,8 +60,8 @@ class Sessions:
     Args:
         sessions_max: Maximum number of sessions. When this limit is exceeded, the least recently
             used session expires.
-        outstanding_max: Size of each session's window of accepted serials, which begins at the
-            lowest unacknowledged serial.
+        outstanding_max: How many consecutive serial numbers a session accepts, starting at the
+            session's lowest unacknowledged serial number.
         retained_bytes_max: Maximum total size of the retained responses. When this limit is
             exceeded, the least recently used sessions expire.
 
@@ -127,7 +127,9 @@ class Sessions:
     # --- entries of the log
 
     def apply(self, index: int, data: bytes) -> Outcome:
-        """Apply an entry with a request; entries must come in log order, each once.
+        """Apply a log entry that holds a session request, and return the request's outcome.
+
+        The caller must pass each entry exactly once, in log order.
 
         Args:
             index: The entry's index.
@@ -215,7 +217,8 @@ class Sessions:
         """Return the table, including its limits, from the result of `export`.
 
         Raises:
-            ValueError: `data` is not a table of this version, or exceeds its limits.
+            ValueError: `data` is malformed or has an unsupported version, or the table exceeds the
+                limits that are stored with it.
         """
         try:
             elements = msgpack.unpackb(data, use_list=False, max_array_len=64, max_map_len=0)
@@ -274,7 +277,7 @@ class Sessions:
             )
 
     def _command(self, command: Command) -> Outcome:
-        """Return the outcome of a command, after dropping the responses that it acknowledges."""
+        """Drop the stored responses that `command` acknowledges, and return its outcome."""
         session, serial = command.session, command.serial
         record = self._records.get(session)
         if record is None:

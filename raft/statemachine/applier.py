@@ -58,7 +58,7 @@ class Applier(SessionState):
     """Calls an application for each task, and executes a retried command only once.
 
     An applier shares no state with its `ReplicatedStateMachine`, so it may run on another thread.
-    An applier also implements the protocol `raft.testing.Application`.
+    An applier can also be used wherever a `raft.testing.Application` is expected.
 
     Args:
         application: The application. Its state must be empty, unless it has `load_checkpoint`.
@@ -92,7 +92,10 @@ class Applier(SessionState):
 
     @property
     def digest(self) -> object:
-        """The application's `digest` attribute, or None. `raft.testing` compares replicas by it."""
+        """The application's `digest` attribute, or None if the application has no digest.
+
+        `raft.testing` compares the digests of the replicas to detect diverging states.
+        """
         return getattr(self.application, "digest", None)
 
     def run(self, task: Task) -> Any:
@@ -141,7 +144,7 @@ class Applier(SessionState):
         return outcome.response if type(outcome) is Duplicate else outcome
 
     def snapshot(self) -> bytes:
-        """Return the session table and the application's state."""
+        """Return a snapshot that contains the session table and the application's state."""
         return b"".join(self._chunks())
 
     def _chunks(self) -> Iterator[bytes]:

@@ -32,8 +32,9 @@ class _Command:
 
     Attributes:
         session: The session in which the command was sent; None while the command is queued.
-        maybe_skipped: Whether a snapshot replaced entries since the command was sent. If false,
-            this server has applied every copy of the command's entry up to its applied index.
+        maybe_skipped: Whether this server has restored a snapshot since the command was sent. If
+            so, the snapshot may include the command's effect although this server never saw the
+            command's entry.
     """
 
     number: int
@@ -112,7 +113,7 @@ class Commands:
             self._on_session_expired(command)
 
     def on_restored(self) -> None:
-        """Record that the commands in flight may have been executed within a restored snapshot."""
+        """Record that a restored snapshot may already include the commands that are in flight."""
         for command in self._sent.values():
             command.maybe_skipped = True
 

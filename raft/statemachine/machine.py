@@ -76,8 +76,8 @@ class ReplicatedStateMachine:
 
     The driver sends each `SendMessage`. The driver writes each `Persist` and then calls
     `persisted`, and it runs each `Task` in order and then calls `finished`. Every accepted request
-    ends with one `RequestCompleted` or `RequestFailed`. The events of `Raft` are also returned by
-    `poll`, for information only.
+    ends with one `RequestCompleted` or `RequestFailed`. `poll` also returns the events of `Raft`,
+    which the driver may ignore.
 
     Args:
         id: The server's id. A server that lost its disk must use a new id.
@@ -88,9 +88,10 @@ class ReplicatedStateMachine:
         settings: The snapshot policy, timeouts and limits.
         initial: The members of a new cluster, given as a list of voter IDs, as a mapping from voter
             IDs to addresses, or as a `Configuration`. The argument is ignored unless `stored` is
-            empty, so an initial server can pass it at every start. Leave it empty for a server that
-            joins later.
-        snapshot_due: A pure predicate that replaces `Settings.is_snapshot_due`.
+            empty, so the cluster's first members can pass the same value at every start. Leave it
+            empty for a server that joins later.
+        snapshot_due: A function without side effects that decides when to take a snapshot. If
+            given, it is called instead of `Settings.is_snapshot_due`.
 
     Attributes:
         raft: The server's `Raft`, for queries such as `leader` and `status()`. Never call its
@@ -233,7 +234,7 @@ class ReplicatedStateMachine:
     def snapshot_chunk_read(
         self, request: SnapshotChunkRequested, chunk: bytes, now: float
     ) -> None:
-        """Pass a chunk of a streamed snapshot; see `Raft.snapshot_chunk_read`."""
+        """Supply a requested chunk of a streamed snapshot; see `Raft.snapshot_chunk_read`."""
         self.raft.snapshot_chunk_read(request, chunk, self._clock(now))
 
     def finished(self, task: Task, result: Any, now: float) -> None:
@@ -354,7 +355,9 @@ class ReplicatedStateMachine:
         return number
 
     def propose_internal(self, command: bytes, now: float) -> LogId:
-        """Propose a leader's internal command, such as a clock tick, without retry or result.
+        """Propose a command that the leader itself generates, such as a clock tick.
+
+        The command is not retried, and no result is reported.
 
         Raises:
             ProposalDropped: This server is not the leader (`NotLeader`), or rejects the entry.
@@ -394,7 +397,10 @@ class ReplicatedStateMachine:
         return self._request_membership(Goal(server, True, address, metadata), context, now)
 
     def remove_server(self, server: str, now: float, *, context: Any = None) -> int:
-        """Remove a server from the cluster. The request is handled as in `add_server`."""
+        """Remove a server from the cluster, and return the request number.
+
+        Any server accepts the request, unless `Settings.forwarding` is false.
+        """
         return self._request_membership(Goal(server, False), context, now)
 
     # --- inputs from operators; see the methods of `Raft`
@@ -449,7 +455,7 @@ class ReplicatedStateMachine:
         return self.now
 
     def _follow_leader(self) -> None:
-        """Resend the pending entries if the last input to Raft has changed the leader."""
+        """Resend the pending entries if the leader changed during the last input to `Raft`."""
         if self._commands.pending or self._membership.pending:
             self._outbox.follow_leader(self.now)
 

@@ -87,8 +87,9 @@ class _Request:
     """A membership request that was submitted at this server.
 
     Attributes:
-        is_committed: Whether the request's entry was applied on this server. Until then the local
-            configuration may be older than the request.
+        is_committed: Whether the request's entry was applied on this server. Until then, this
+            server's configuration may be out of date, so it cannot show whether the request has
+            succeeded.
     """
 
     number: int
@@ -177,7 +178,11 @@ class Membership:
         return (self._raft.leader, self._raft.term) == (self._raft.id, term)
 
     def _pursue(self, assignment: _Assignment, now: float) -> bool:
-        """Propose the next step if it is possible now; return whether the assignment continues."""
+        """Propose the next configuration change towards the assignment's goal, if possible.
+
+        Return False if the goal is reached or forbidden, the deadline has passed, or this server is
+        no longer the leader of the assignment's term.
+        """
         raft = self._raft
         step = assignment.goal.next_step(raft.configuration)
         if step is None or now >= assignment.deadline or not self._is_leader_of(assignment.term):
@@ -199,7 +204,7 @@ class Membership:
         return readiness is Readiness.READY
 
     def _refusal(self, step: SingleChange) -> str:
-        """Return why the current configuration forbids a step, or an empty string."""
+        """Return why the current configuration forbids the change `step`, or "" if it does not."""
         configuration = self._raft.configuration
         try:
             configuration.successor(Change([step]), reuse_ids=self._raft.config.reuse_ids)
@@ -208,7 +213,7 @@ class Membership:
         return ""
 
     def _outcome(self, request: _Request, now: float) -> RequestCompleted | RequestFailed | None:
-        """Return the event that ends a request, or None if the request continues."""
+        """Return the request's `RequestCompleted` or `RequestFailed`; None while it is pending."""
         if request.is_committed:
             step = request.goal.next_step(self._raft.configuration)
             if step is None:

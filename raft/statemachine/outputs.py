@@ -21,7 +21,8 @@ class Apply:
     """Apply committed entries. The task's result has one element per command in `entries`.
 
     Attributes:
-        entries: The entries that directly follow the previous `Apply` or `Restore`.
+        entries: The entries to apply. They begin directly after the last index of the previous
+            `Apply` or `Restore` task.
     """
 
     entries: Entries
@@ -46,7 +47,9 @@ class Query:
 
 @frozen
 class TakeSnapshot:
-    """Serialize the state. The task's result is the data, or None to skip this snapshot.
+    """Serialize the application's state.
+
+    The task's result is the serialized state, or None to skip this snapshot.
 
     The state must be captured before the next task runs. Unlike `Apply` and `Restore`, this task
     may be reported to `finished` out of order, so serialization may continue in the background.
@@ -60,7 +63,9 @@ class TakeSnapshot:
 
 @frozen
 class Restore:
-    """Replace the state with a snapshot, at startup or from the leader. The result is None.
+    """Replace the application's state with a snapshot. The task's result is None.
+
+    The snapshot was either loaded from disk at startup or received from the leader.
 
     Attributes:
         snapshot: The snapshot.

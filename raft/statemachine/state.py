@@ -1,4 +1,4 @@
-"""The session state that is replicated with every application, and the entry and snapshot formats.
+"""The replicated session table of a state machine, and the formats of entries and snapshots.
 
     entry      kind (1 byte), followed by
                REQUEST     the proposer's time in milliseconds (8 bytes, big-endian) and a request
@@ -41,7 +41,7 @@ def request_entry(request: bytes, milliseconds: int) -> bytes:
 
 
 def entry_time(entry: bytes) -> int:
-    """Return the proposer's time of a request entry, in milliseconds."""
+    """Return the timestamp that the proposer stored in a request entry, in milliseconds."""
     return int.from_bytes(entry[1:_REQUEST_OFFSET], "big")
 
 
@@ -73,7 +73,7 @@ def split_header(chunks: Iterator[bytes]) -> tuple[bytes, bytes]:
 
 
 class SessionState:
-    """The base class of every replica, which decides which entries the application must execute.
+    """The base class of replicas. The class decides which entries the application must execute.
 
     Attributes:
         index: The index of the last applied entry.

@@ -21,7 +21,7 @@ class Answers:
         self._first: dict[int, tuple[str, Any]] = {}
 
     def differ(self, name: str, index: int, answer: Any) -> str:
-        """Return how a server's result differs from the first result; "" if it does not."""
+        """Describe how `answer` differs from the first result recorded for `index`; "" if equal."""
         first = self._first.get(index)
         if first is None:
             self._first[index] = (name, _kept(answer))

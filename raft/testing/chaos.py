@@ -67,7 +67,8 @@ class Chaos:
         seed: The seed that determines the whole run.
         mix: The parameters generated from the seed.
         cluster: The cluster under test.
-        told: The last steps and their results. The servers' outputs are included if `tell` is true.
+        told: A log of the run's most recent steps and their results. The log includes the servers'
+            outputs if the constructor's `tell` is true.
     """
 
     def __init__(
@@ -94,8 +95,8 @@ class Chaos:
             view: Returns the `Raft` inside a custom state machine.
             application: Creates the application of each server.
             use: A client operation to run instead of random proposals. It is called with the
-                cluster, the name of a running server, and a `Random`. A `RaftError` that it raises
-                is recorded as its result.
+                cluster, the name of a running server, and a `Random`. If the operation raises a
+                `RaftError`, the error is logged as the step's result and the run continues.
             on_output: Called with the server's name and each output, as in `Cluster`.
             tell: Whether to record the servers' outputs in `told`.
         """
@@ -173,7 +174,7 @@ class Chaos:
     # --- steps
 
     def _do(self, verb: str) -> None:
-        """Perform one step if it is possible now. A `RaftError` is recorded as the result."""
+        """Perform the step named `verb` if possible, and log its result or its `RaftError`."""
         try:
             done = getattr(self, f"_{verb}")()
         except RaftError as refusal:
@@ -370,7 +371,7 @@ class Chaos:
         return f"{change} at {name}"
 
     def _draw_change(self, leader: str) -> Change:
-        """Choose a random change that leaves enough voters to continue."""
+        """Choose a random membership change that does not remove the last two full voters."""
         rng, names = self._rng, self.cluster.names
         configuration = self.cluster.machine(leader).configuration
         if configuration.is_joint:
@@ -483,7 +484,7 @@ class Chaos:
         return True
 
     def _check_liveness(self) -> None:
-        """Check that the healed cluster works, and that every request completes or fails."""
+        """Check that the healed cluster makes progress, and that every request has an outcome."""
         cluster, config = self.cluster, self.mix.config
         # A real driver calls `wake` when a broken connection is re-established.
         for name in cluster.machines:
@@ -504,7 +505,7 @@ class Chaos:
             raise InvariantBroken("liveness", f"no outcome: {stuck}")
 
     def _use_once_more(self) -> LogId | None:
-        """Submit one last request; return the entry that must be committed, if it is known."""
+        """Submit one last request; return its `LogId`, or None if a custom `use` submitted it."""
         cluster = self.cluster
         if self._use is None:
             return cluster.propose(b"last")[0]

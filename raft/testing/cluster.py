@@ -101,14 +101,15 @@ class Cluster(Network):
             wire: Whether each message is encoded and decoded with `raft.codec` before delivery.
             trace: Whether to record events in `trace`.
             check: Whether to check invariants after every step.
-            check_every: Number of a server's steps between expensive checks; 0 disables them.
-            application: Creates the application at each start of each server.
+            check_every: The expensive invariant checks run on a server once per this many of its
+                steps; 0 disables those checks.
+            application: Creates a server's application each time the server starts.
             make_disk: Creates a server's disk from a random number generator; `Disk` if None.
             view: Returns the `Raft` inside a custom state machine.
             on_output: Called with the server's name and each output, before the output is
                 processed.
-            on_input: Called with the server's name, the method name and the arguments before each
-                input except timeouts.
+            on_input: Called before each input other than `handle_timeout`. The callback receives
+                the server's name, the method name and the arguments.
             streaming: Whether snapshots are streamed through files (`Birth.snapshots`).
         """
         super().__init__(seed, latency=latency, buffer=buffer)
@@ -340,10 +341,11 @@ class Cluster(Network):
     # --- client and operator calls
 
     def call(self, name: str, method: str, *args: Any, **options: Any) -> Any:
-        """Call a server's input method with the current time appended; return the result.
+        """Call a server's input method with `now` as the last argument; return the result.
 
         If the server is paused, the result is None, and the server receives the input when it
-        resumes. A `read` at a paused server is dropped instead, unless `check` is false.
+        resumes. If invariant checks are enabled, a `read` at a paused server is dropped instead of
+        queued.
 
         Raises:
             ValueError: No server with that name is running.
@@ -473,7 +475,10 @@ class Cluster(Network):
         return super().give(name, method, args, **options)
 
     def _give_read(self, name: str, args: tuple[Any, ...], options: dict[str, Any]) -> Any:
-        """Begin a read and record its minimum valid index; do nothing if the server is paused."""
+        """Begin a read, and record the lowest read index that would be linearizable.
+
+        If the server is paused or is not running, do nothing and return None.
+        """
         host = self.machines.get(name)
         if host is None or name in self._held:
             return None
@@ -485,7 +490,7 @@ class Cluster(Network):
         return number
 
     def pump(self, name: str) -> None:
-        """Check a server after an input, and route its outputs immediately or after a delay."""
+        """Check a server's invariants after an input, and process its outputs now or later."""
         self.steps += 1
         host = self.machines[name]
         if self.invariants is not None:
@@ -506,7 +511,7 @@ class Cluster(Network):
         super().pump(name)
 
     def route(self, name: str, output: Any) -> None:
-        """Perform an I/O request, or apply, check and record an event."""
+        """Process one output of the server `name`: perform an I/O request, or handle an event."""
         host = self.machines[name]
         if self._on_output is not None:
             self._on_output(name, output)
@@ -588,7 +593,7 @@ class Cluster(Network):
     # --- events
 
     def _event(self, host: Host, event: Any) -> None:
-        """Record an event, and apply or check it."""
+        """Trace an event, and pass it to the application or to the invariant checker."""
         kind, checks = type(event), self.invariants
         if self._traced:
             self.trace.append((self.now, host.name, event))

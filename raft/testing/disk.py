@@ -27,8 +27,8 @@ class Disk:
         snapshot: The durable snapshot, or None.
         pending: `Persist`s that were written and are not durable yet, oldest first.
         applied: Index up to which the application's own state is durable.
-        is_liar: Whether `lose` was ever called to discard durable entries.
-        state: The application's own state; None if it was never saved.
+        is_liar: Whether this disk has ever lost durable entries through a call of `lose`.
+        state: The application state that `checkpoint` saved; None if there was no checkpoint.
         snapshots: The files of streamed snapshots; None if the server does not stream snapshots.
     """
 

@@ -59,14 +59,14 @@ class Application(Protocol):
 class Journal:
     """The default application of a cluster, which records the commands that it applies.
 
-    A custom state machine applies entries and takes snapshots itself. A journal cannot read those
-    snapshots, so its `digest` is None after it restores such a snapshot.
+    A custom state machine applies entries and takes snapshots itself. A journal cannot parse those
+    snapshots, so restoring such a snapshot sets the journal's `digest` to None.
 
     Attributes:
         count: Number of commands applied.
         digest: A checksum of all commands, in order; None after the journal has restored a snapshot
             that it cannot read.
-        recent: The commands since the last restore.
+        recent: The commands that were applied since the last call of `restore`.
     """
 
     __slots__ = ("count", "digest", "recent")
@@ -84,7 +84,7 @@ class Journal:
         self.recent.append(payload)
 
     def snapshot(self) -> bytes:
-        """Return the count and the checksum (12 bytes), padded by one byte per command up to 500.
+        """Return `count` and `digest` as 12 bytes, followed by `min(count, 500)` zero bytes.
 
         Raises:
             ValueError: `digest` is None, because the journal restored a custom state machine's
@@ -98,7 +98,7 @@ class Journal:
         return head + bytes(min(self.count, 500))
 
     def restore(self, data: bytes) -> None:
-        """Restore a snapshot. After a custom state machine's snapshot, `digest` is None."""
+        """Restore a snapshot. If a `Journal` did not create it, `digest` becomes None."""
         self.recent = []
         count = int.from_bytes(data[:8], "big")
         if data[12:] == bytes(min(count, 500)) and len(data) >= 12:
@@ -140,12 +140,13 @@ class Host:
 
     Attributes:
         name: The server's id.
-        life: The sequence number of this start, counted across all servers.
+        life: The sequence number of this process among all processes that the cluster has started.
         machine: The state machine that the factory created.
         application: The application that committed entries are applied to.
         applied: The last index that the application has applied.
         restored: Index of the stored snapshot that the application was restored from at startup.
-            The value is 0 if there was none, and after the first `SnapshotInstalled`.
+            The value is 0 if there was no such snapshot, and is reset to 0 by the first
+            `SnapshotInstalled`.
         clock: The server's clock, which survives restarts.
         is_over: Whether the process has crashed, and so produces no more outputs.
         is_busy: Whether polling of the outputs is delayed.

@@ -5,8 +5,8 @@ grow with the log.
 
 The checks are exact but cheap because they use one table, which maps each (index, term) to the
 entry and the term of the preceding entry. If every log agrees with the table, then by induction two
-logs that match at one index match at all earlier indexes (Log Matching). The other rules therefore
-need to check only one index.
+logs that match at one index match at all earlier indexes (Log Matching). The other rules can
+therefore compare two logs by checking a single index.
 
 Source: Raft paper figure 3; dissertation 3.6.3 (safety), 4 (membership), 6.4 (reads).
 """
@@ -182,7 +182,7 @@ class Invariants:
             self._check_acknowledgement(name, life.disk, machine, message)
 
     def _watch(self, message: Message) -> None:
-        """Check that a message is not modified while it may be in flight."""
+        """Remember a sent message, and check that an older sent message has not been modified."""
         self._watched.append((message, describe(message)))
         if len(self._watched) > WATCHED_MAX:
             watched, before = self._watched.popleft()
@@ -243,7 +243,11 @@ class Invariants:
             self._check_changes(name, machine, life, entries)
 
     def _cut(self, life: _Life, name: str, index: int, entries: Entries = NO_ENTRIES) -> None:
-        """Remove the written entries from `index` on, which `entries` replace."""
+        """Remove the entries at or after `index` from the checker's copy of a server's log.
+
+        A leader must not remove entries. Another server may remove a committed entry only if
+        `entries`, the replacement, contains the same entry.
+        """
         log = life.log
         if index not in log:
             return
@@ -373,7 +377,7 @@ class Invariants:
         life.applied = snapshot.index
 
     def configurations(self) -> list[Configuration]:
-        """Return the newest committed configuration, and later configurations that may commit."""
+        """Return the newest committed configuration and all configurations at later indexes."""
         changes = {at: known[3] for at, known in self._entries.items() if known[3] is not None}
         committed = [index for index, term in changes if self.committed.get(index) == term]
         newest = max(committed, default=0)
@@ -412,11 +416,11 @@ class Invariants:
     # --- reads
 
     def read_floor(self) -> int:
-        """Return the minimum index that a read which begins now may return."""
+        """Return the lowest read index that is linearizable for a read that begins now."""
         return self._known
 
     def read_began(self, name: str, read: int, floor: int) -> None:
-        """Record the start of a read."""
+        """Record the start of a read, whose read index must be at least `floor`."""
         self._lives[name].floors[read] = floor
 
     def read_ended(self, name: str, read: int, index: int | None) -> None:
@@ -439,7 +443,10 @@ class Invariants:
         self._known = max(self._known, index)
 
     def open_reads(self, names: Iterable[str]) -> list[tuple[str, int]]:
-        """Return the unfinished reads of the servers in `names`, since each server's last start."""
+        """Return (server, read number) for each unfinished read of the servers in `names`.
+
+        Reads that began before a server's last restart are not included.
+        """
         return [(name, read) for name in names for read in self._lives[name].floors]
 
     # --- steps
@@ -487,7 +494,9 @@ class Invariants:
     def _check_leader(
         self, name: str, life_number: int, life: _Life, machine: Any, *, led: bool
     ) -> None:
-        """Check the invariants of a leader; `led` is whether it already led this term.
+        """Check a leader's invariants.
+
+        `led` is true if the server was already the leader in this term at the previous check.
 
         A new leader must satisfy Election Safety and Leader Completeness. The log of an existing
         leader must not shrink.
@@ -569,13 +578,16 @@ class Invariants:
 
 
 def _same(known: _Known, entry: Entry, *, hidden: bool) -> bool:
-    """Return whether an entry equals the recorded entry. A witness has no payload to compare."""
+    """Return whether `entry` equals the recorded entry `known`.
+
+    Payloads are not compared if either entry comes from a witness, which stores no payloads.
+    """
     if known[3] != entry.configuration:
         return False
     return hidden or known[1] is None or known[1:3] == (entry.payload, entry.kind)
 
 
 def _is_quorum(configuration: Configuration, servers: set[str]) -> bool:
-    """Return whether `servers` form a quorum, independently of `raft.membership.quorum`."""
+    """Return whether `servers` form a quorum, without using the quorum code under test."""
     halves = (configuration.voters, configuration.voters_outgoing)
     return all(2 * len(servers.intersection(half)) > len(half) for half in halves if half)

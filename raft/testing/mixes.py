@@ -2,8 +2,8 @@
 
 Each seed gets different parameters, because runs with the same parameters resemble each other
 (swarm testing, Groce et al. 2012). Each set of parameters (a `Mix`) has a theme, which makes
-certain steps frequent. Without themes, random faults would rarely isolate a leader that clients
-read from, or occur during a joint configuration.
+certain steps frequent. Without themes, some situations would be rare, such as a partitioned leader
+that still receives reads, or a fault during a joint configuration.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class Mix:
         aim: Probability that a fault targets the leader, if there is one.
         pace: Seconds between two steps, on average.
         rates: Minimum and maximum clock rate.
-        trailing: Number of entries covered by a snapshot that disks retain.
+        trailing: Number of log entries that each disk retains although a snapshot covers them.
         wire: Whether each message is encoded and decoded with `raft.codec` before delivery.
         wal: Whether the disks store their data in the format of `raft.wal`.
         weights: The relative frequency of each kind of step.

@@ -55,8 +55,9 @@ def check_rest(cluster: Cluster, seconds: float) -> None:
     """Run a converged cluster without load, and check that it sends almost no messages.
 
     Raises:
-        InvariantBroken: The cluster sends more messages than heartbeats account for, or fails to
-            become or stay quiescent although it may quiesce.
+        InvariantBroken: The cluster sends more messages than heartbeats explain. The error is also
+            raised if all members are running, have converged and enable `Config.quiescence`, but
+            the group does not become or stay quiescent.
     """
     before = cluster.messages
     cluster.run(seconds)
@@ -107,7 +108,7 @@ def _may_sleep(cluster: Cluster, leader: str) -> bool:
 
 
 def _missing(cluster: Cluster) -> int:
-    """Return how many sequential messages the slowest server may need to catch up."""
+    """Estimate how many messages, sent one at a time, the slowest server needs to catch up."""
     indexes = [cluster.machine(name).last_index for name in cluster.machines]
     chunk = min(cluster.config_of(name).snapshot_chunk_size for name in cluster.names)
     snapshots = (disk.snapshot for disk in cluster.disks.values())

@@ -2,8 +2,8 @@
 
 The effect of a crash on the files is determined by a seed.
 
-After a crash, each file keeps a random prefix of its unsynced bytes, in which each sector is
-written, zeroed or half written. A file whose directory entry was not synced may disappear. Synced
+After a crash, each file keeps a random prefix of its unsynced bytes. Each sector of that prefix is
+intact, zeroed or partly written. A file whose directory entry was not synced may disappear. Synced
 data survives, unless `flip` corrupts it.
 
 Source: Pillai et al., All File Systems Are Not Created Equal (2014): appends are neither atomic
@@ -44,8 +44,8 @@ class SimulatedDisk(Files):
 
     Attributes:
         operations: Number of appends, syncs and deletions so far.
-        stop_at: The value of `operations` from which every append, sync and deletion raises
-            `DiskStopped`. None disables the limit.
+        stop_at: Once `operations` reaches this value, every further append, sync and deletion
+            raises `DiskStopped`. None disables the limit.
     """
 
     def __init__(self, rng: Random, sector: int = 512) -> None:

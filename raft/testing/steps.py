@@ -256,7 +256,7 @@ class Compact:
 
 @frozen
 class CrashSoon:
-    """A server will crash between two of its outputs; the next step follows immediately."""
+    """Schedules a server to crash between two of its outputs, without waiting for the crash."""
 
     name: str
     outputs: int

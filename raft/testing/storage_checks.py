@@ -1,9 +1,9 @@
 """Conformance checks that a custom storage preserves a server's persistent state.
 
-A storage is any object with `load` and `write`. Each of `STORAGE_CHECKS` takes a function that
-opens the storage at one fixed location, and raises `AssertionError` if the reopened storage lacks
-data that was written. A check calls `close`, if the storage has it, before reopening, so the
-storage may lock its location. With pytest:
+A storage is any object with `load` and `write`. Each check in `STORAGE_CHECKS` takes a function
+that opens the storage, always at the same location. The check raises `AssertionError` if the
+reopened storage lacks data that was written. A check calls `close`, if the storage has it, before
+reopening, so the storage may lock its location. With pytest:
 
     @pytest.mark.parametrize("check", STORAGE_CHECKS, ids=lambda check: check.__name__)
     def test_my_storage(check, tmp_path):
@@ -110,7 +110,7 @@ class PersistModel:
         return Persist(len(self.states) - 1, hard_state, entries, snapshot, truncate_from)
 
     def prefix(self, stored: Stored) -> int:
-        """Return the number of `Persist`s that produced the state `stored`, or -1 if none did."""
+        """Return the largest `n` such that the first `n` `Persist`s produce `stored`, or -1."""
         found = essence(stored)
         for number in range(len(self.states) - 1, -1, -1):
             if essence(self.states[number]) == found:
@@ -184,7 +184,7 @@ def _close(storage: Storage) -> None:
 
 @contextmanager
 def _opened(open_storage: Open) -> Iterator[Storage]:
-    """Open the storage, and close it at the end."""
+    """Open the storage, and close it when the `with` block exits."""
     storage = open_storage()
     try:
         yield storage
@@ -253,7 +253,10 @@ def entries_of_every_kind_are_kept(open_storage: Open) -> None:
 
 
 def entries_replace_everything_from_their_first_index_on(open_storage: Open) -> None:
-    """New entries replace all stored entries from their first index on, even a longer suffix."""
+    """New entries replace all stored entries at or after `entries.first_index`.
+
+    Stored entries beyond the last new entry are removed too.
+    """
     state = HardState(3)
     _writes(
         open_storage,
@@ -265,7 +268,10 @@ def entries_replace_everything_from_their_first_index_on(open_storage: Open) -> 
 
 
 def a_truncation_removes_the_tail(open_storage: Open) -> None:
-    """`truncate_from` works without new entries, and is applied before any new entries."""
+    """`truncate_from` removes entries, whether or not the `Persist` has new entries.
+
+    If the `Persist` has new entries, the truncation is applied first.
+    """
     state = HardState(2)
     _writes(
         open_storage,
@@ -278,7 +284,7 @@ def a_truncation_removes_the_tail(open_storage: Open) -> None:
 
 
 def a_snapshot_leaves_the_entries_behind_it(open_storage: Open) -> None:
-    """A snapshot of a prefix of the log keeps the entries after it."""
+    """Storing a snapshot of a prefix of the log preserves the entries after that prefix."""
     state = HardState(1, None, 3)
     _writes(
         open_storage,
@@ -400,7 +406,9 @@ def _live(
 def _process(
     open_on: Callable[[SimulatedDisk], Storage], disk: SimulatedDisk, written: int
 ) -> Iterator[Storage]:
-    """Open a storage for one run. After the run, that storage cannot write to the disk.
+    """Open a storage for one simulated process, which ends when the `with` block exits.
+
+    The disk is stopped before the storage is closed, so that closing cannot write any data.
 
     Raises:
         AssertionError: The storage can't be opened after the last crash.

@@ -1,7 +1,7 @@
 """Hypothesis strategies that generate fault scenarios, and a rule-based state machine to subclass.
 
-This module defines the generated steps and the end of a scenario. At the end, all faults stop, and
-the cluster must converge and become idle. This is the only module of the package that needs
+This module defines the steps that Hypothesis can generate. After the last step, all faults stop,
+and the cluster must converge and become idle. This is the only module of the package that needs
 `hypothesis`, so no other module imports this module.
 
 To test a property of your own application:
@@ -144,7 +144,10 @@ def faults(servers: int = SERVERS) -> SearchStrategy[Step]:
 
 
 def _one_of(*groups: SearchStrategy[Step]) -> SearchStrategy[Step]:
-    """Choose among the groups with equal probability; `st.one_of` would flatten them."""
+    """Return a strategy that chooses each of the strategies `groups` with equal probability.
+
+    `st.one_of` would flatten nested alternatives, and so favour the groups that have more of them.
+    """
     return st.integers(0, len(groups) - 1).flatmap(groups.__getitem__)
 
 
@@ -154,8 +157,8 @@ def scenarios(
     """Return a strategy for lists of steps that interleave client calls with faults.
 
     Args:
-        uses: Strategies from `proposals` or `calls`, or custom strategies. Together, their steps
-            are as frequent as faults.
+        uses: Strategies from `proposals` or `calls`, or custom strategies. Each step is equally
+            likely to come from `uses` or to be a fault.
         servers: The number of servers.
         steps_max: Maximum number of steps.
     """

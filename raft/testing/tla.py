@@ -10,14 +10,14 @@ few hundred lines take seconds. That repository's tla/README.md gives the comman
 CommunityModules. The traces were tested with TLC 2.15 without CommunityModules. To run TLC without
 CommunityModules, put the lines in a module that defines `TraceLog`, define the few operators that
 are missing, and remove the definitions that use `TLCGet`. In that setup, a trace is accepted if TLC
-takes the step of its last line.
+reaches and executes the trace's last line.
 
-The specification has no pre-vote, check-quorum, commit indexes in votes or joint configurations.
-`TlaTrace` disables the first three features, and a traced run must not use joint configurations.
-Reads, transfers and forwarding are not traced. As in etcd, a received message is logged with the
-server's state before the message is handled. Every other event is logged with the state after the
-event. The trace identifies servers by number instead of by name. A server's own vote and
-acknowledgement are messages to itself, which take effect when they are durable.
+The specification lacks four features: pre-vote, check-quorum, commit indexes in votes, and joint
+configurations. `TlaTrace` disables the first three features, and a traced run must not use joint
+configurations. Reads, transfers and forwarding are not traced. As in etcd, a received message is
+logged with the server's state before the message is handled. Every other event is logged with the
+state after the event. The trace identifies servers by number instead of by name. A server's own
+vote and acknowledgement are messages to itself, which take effect when they are durable.
 
 TLC also rejects a correct run if it contains something that the specification excludes:
 
@@ -172,9 +172,9 @@ class TlaTrace:
     # --- events
 
     def _ready(self) -> None:
-        """Log `Ready`, which releases a server's writes and messages since its last input.
+        """Log etcd's `Ready` event, which releases the writes and messages of the last input.
 
-        The events that form the specification's initial state need no `Ready`.
+        No `Ready` is logged for the events that make up the specification's initial state.
         """
         unready, self._unready = self._unready, None
         if unready is not None and unready[0] in self._begun:
@@ -223,8 +223,8 @@ class TlaTrace:
     def _catch_up(self, name: str) -> None:
         """Log any new term of a candidate, and any new entries or commit index of a leader.
 
-        Nothing is logged once the leader is in a later term, because its `Raft` no longer has the
-        state of its leadership.
+        Nothing is logged for a leader whose `Raft` has already advanced to a later term, because
+        that `Raft` has discarded its leader state.
         """
         shown, machine = self._shown[name], self._machine(name)
         if shown.role is Role.CANDIDATE and machine.role is Role.CANDIDATE:

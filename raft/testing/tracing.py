@@ -42,7 +42,8 @@ def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
 def state(machine: Raft) -> Record:
     """Return the state of a server.
 
-    `log` contains the index of the first entry shown, followed by the term of each entry shown.
+    The `log` field describes only the most recent entries. It contains the index of the first of
+    those entries, followed by the term of each.
     """
     last = machine.last_index
     first = max(machine.first_index, last - _LOG_SHOWN + 1)

@@ -9,9 +9,10 @@ readable part of a damaged log.
 A driver must follow these rules for recovery to be correct after a crash at any moment:
 
 1. A segment is a new file, named by its number, that begins with the bytes of `begin_segment`. Sync
-   the previous segment, then the new file and its directory, and then call `synced`. The writer
+   the previous segment first, then the new file and its directory. Then call `synced`. The writer
    rejects appends until `synced` is called.
-2. Append the bytes of `append` and `mark`, in the order of the calls, to the latest segment only.
+2. Append the bytes that `append` and `mark` return to the latest segment only, in the order of the
+   calls.
 3. Call `synced(number)` and `Raft.persisted(seq)` only after syncing every file that holds records
    up to that point. Any number of records may share one sync.
 4. A snapshot's data is a separate file. Sync that file and its directory before appending the
@@ -19,8 +20,8 @@ A driver must follow these rules for recovery to be correct after a crash at any
 5. After each sync, append `watermark()` to a separate file, without syncing that file. After a
    restart, replace the file instead of appending. The watermark records how far the log is durable,
    so `Recovery` can distinguish the loss of durable records from a torn last write. A driver
-   without such a file can append `mark()` to the segment, which detects a damaged last record but
-   not a truncated or deleted segment.
+   without a watermark file can append `mark()` to the segment instead. Recovery can then detect a
+   damaged last record, but not a truncated or deleted segment.
 6. At startup, pass the watermark file and all segments, in order, to `Recovery`. Sync every file
    that was read before creating the `Raft`, because `Raft` treats all recovered data as durable.
    Then begin a new segment. Never append to, truncate or repair an old segment.

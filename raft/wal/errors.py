@@ -20,7 +20,7 @@ class WalDamaged(RaftError):
 
     Attributes:
         file: Name of the damaged or missing file.
-        problem: The message without the remedy.
+        problem: The error message without the advice on how to recover.
         voters: Number of voters in the last configuration that was written to the log, or 0 if the
             number is unknown. With three or more voters, the other voters can replace this server.
     """

@@ -2,10 +2,11 @@
 
 The shared log is an ordinary storage, whose entries are the records of this module. A record holds
 either a group's whole state (the group's "base"), one `Persist` of the group, or the group's
-deletion. Records before the oldest current base are no longer needed. When the shared log has grown
-to twice the size of the live data, each write also appends new bases for the few groups whose bases
-are oldest. A snapshot without data is then written to the shared log, so that the log can delete
-its oldest segments. An idle group therefore never prevents the deletion of old segments.
+deletion. Each group needs only its latest base and the records after it, so records that precede
+the latest base of every group are obsolete. When the shared log has grown to twice the size of the
+live data, each write also appends new bases for the few groups whose bases are oldest. An empty
+snapshot that covers the obsolete records is then written to the shared log, so that the log can
+delete its oldest segments. An idle group therefore never prevents the deletion of old segments.
 
 Source: TiKV's raft-engine, on rewriting the live data of old segments.
 """
@@ -106,8 +107,8 @@ class GroupStorage:
 
     Args:
         log: The shared log, such as a `WalStorage`; it needs `load` and `write`.
-        snapshot_disk: A directory for the snapshot files of all groups, which turns on streamed
-            snapshots. Without it, snapshots are stored in the shared log.
+        snapshot_disk: A directory for the snapshot files of all groups. Passing a directory enables
+            streamed snapshots. If None, snapshots are stored in the shared log.
         slack_bytes: Number of bytes by which the shared log may exceed twice the live data.
 
     Raises:
@@ -230,7 +231,7 @@ class GroupStorage:
             self._live -= state.size
 
     def _count(self, kind: int, group: str, record: bytes, persist: Persist) -> bytes:
-        """Account for the next record of the shared log, and return the record."""
+        """Update the shared log's index and size counters for a new `record`, and return it."""
         self._index += 1
         state = self._states.get(group)
         if state is not None:
@@ -282,7 +283,8 @@ class GroupStorage:
     def _release(self) -> list[Persist]:
         """Return a `Persist` with a snapshot that covers the records before the oldest base.
 
-        The result is an empty list until those records exceed half of `slack_bytes`.
+        The `Persist` is returned in a list. The list is empty unless the snapshot would release
+        more than half of `slack_bytes`.
         """
         index, position = self._index, self._position
         if self._states:

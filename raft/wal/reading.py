@@ -39,7 +39,7 @@ def read_log(disk: Files, *, trailing: int = 1024) -> LogContents:
 
     Args:
         disk: The directory with the files.
-        trailing: Number of entries covered by the snapshot to keep for slow followers.
+        trailing: Number of entries covered by the snapshot to keep in the log for slow followers.
 
     Raises:
         WalDamaged: Data that was durable is missing or unreadable.
@@ -67,9 +67,9 @@ def salvage(disk: Files) -> Stored:
     """Return the most recent consistent state that a damaged log still contains. UNSAFE.
 
     Acknowledged entries and votes may be missing from the result. Use this function only when no
-    intact server or backup is left, to start a new cluster with `Raft.unsafe_force_configuration`.
-    The files are not changed. The result is empty if neither the first entries nor a snapshot can
-    be read.
+    intact server or backup is left. Then start a new cluster from the result with
+    `Raft.unsafe_force_configuration`. The files are not changed. The result is empty if neither the
+    first entries nor a snapshot can be read.
 
     Raises:
         WalForeign: A segment belongs to another log, or to a later release.
@@ -93,7 +93,8 @@ def salvage(disk: Files) -> Stored:
 def _salvaged(disk: Files, recovered: Recovered) -> Stored:
     """Return the recovered state with its snapshot's data.
 
-    A missing snapshot is omitted from the result if the log still begins at index 1.
+    If the snapshot's data is missing but the log still begins at index 1, the result contains the
+    log without a snapshot.
     """
     try:
         return _with_snapshot(disk, recovered, 0).stored

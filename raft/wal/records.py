@@ -3,11 +3,11 @@
 This module defines the format. `raft.wal.writer` manages segments, and `raft.wal.recovery` reads
 the segments.
 
-A segment is a file that contains a preamble, a record that repeats the state so far, and then one
-record for each `Persist`. Every record contains its own number, and the number of the last record
-that was durable when it was written. The second number distinguishes corruption from a torn tail,
-which is a last write that a crash interrupted. A bad record is corruption if a later record shows
-that the bad record was durable; otherwise it is a torn tail.
+A segment is a file that contains a preamble, a record with the current hard state and snapshot
+marker, and then one record for each `Persist`. Every record contains its own number, and the number
+of the last record that was durable when it was written. The second number distinguishes corruption
+from a torn tail, which is a last write that a crash interrupted. A bad record is corruption if a
+later record shows that the bad record was durable; otherwise it is a torn tail.
 
 Checksums are seeded with the log's random id, the segment and the position. Recovery therefore
 rejects a payload that imitates a record, and an old record in a recycled or misplaced block.
@@ -140,8 +140,9 @@ class Body:
         hard_state: The new hard state.
         snapshot: A new snapshot, or None. A segment's first record has the latest snapshot.
         truncate_from: If above 0, entries from this index on are deleted.
-        entries: Entries that replace all entries from their first index on. In a segment's first
-            record, `entries` is empty and `entries.first_index` is the index of the next entry.
+        entries: New log entries, which replace all existing entries at or after
+            `entries.first_index`. In a segment's first record, `entries` is empty and
+            `entries.first_index` is the index of the next entry.
     """
 
     hard_state: HardState
@@ -157,7 +158,7 @@ class Header:
     Attributes:
         kind: A `RecordKind`, unless a later release wrote the record.
         size: Size of the body.
-        number: Increases by one from each record to the next, across segments; the first is 1.
+        number: The record's sequence number. Numbering starts at 1 and continues across segments.
         durable: The record number up to which all records were durable when this record was
             written.
         checksum: The checksum of the body.
@@ -188,7 +189,7 @@ def decode_preamble(data: bytes) -> tuple[int, bytes, int] | None:
 
 
 def segment_seed(log_id: bytes, segment: int) -> int:
-    """Return a segment's checksum seed. Each record adds its position to the seed."""
+    """Return a segment's checksum seed. A record's seed is this value plus the record's offset."""
     return crc32(encode_preamble(log_id, segment)[: -_CHECKSUM.size])
 
 
@@ -269,8 +270,8 @@ def decode_body(data: bytes) -> Body:
     """Decode the body of a record.
 
     Raises:
-        ValueError: `data` is not a body of this version, even though the record's checksums may be
-            valid.
+        ValueError: `data` is not a valid record body in the supported format version. This can
+            happen even if the record's checksums are valid.
     """
     try:
         elements = msgpack.unpackb(data, use_list=False, max_array_len=64, max_map_len=0)
@@ -309,7 +310,7 @@ def _check_numbers(*numbers: object) -> None:
 
 
 def split_entries(entries: Entries, limit: int = SPLIT_BYTES) -> Iterable[Entries]:
-    """Yield entries in parts of about `limit` payload bytes, at least one entry each.
+    """Split `entries` into non-empty parts of about `limit` payload bytes, and yield the parts.
 
     If only the first parts survive a crash, the effect is as if the remaining entries had not been
     proposed yet.

@@ -43,7 +43,7 @@ FIRST_SEGMENT_BYTES: Final = PREAMBLE_BYTES + HEADER_BYTES + len(encode_body(Bod
 class Recovery:
     """Reads a log. Call `begin` and `feed` for each segment in ascending order, then `finish`.
 
-    Only the log recovered so far and one record are held in memory.
+    The parser holds in memory only the state recovered so far and the record that it is reading.
 
     Args:
         watermark: The content of the watermark file. Without the watermark, a log that has lost its
@@ -105,7 +105,7 @@ class Recovery:
         self._wants_preamble = self._wants_segment_record = True
 
     def feed(self, data: bytes) -> None:
-        """Read the next bytes of the segment, in pieces of any size.
+        """Parse the next bytes of the current segment. `data` may have any length.
 
         Raises:
             ValueError: No segment was begun.
@@ -183,8 +183,9 @@ class Recovery:
     def _is_in_order(self) -> bool:
         """Return whether the next record should be parsed for replay.
 
-        The result is true if there is no hole. It is also true at the first record of a segment,
-        which may continue the log from the position of the hole.
+        The result is true if there is no hole. The result is also true for a segment's first
+        record, because a server that restarted after a torn write continues its log in a new
+        segment.
         """
         return self._hole is None or self._wants_segment_record
 
@@ -195,18 +196,21 @@ class Recovery:
             self._hole = TornTail(self._segment, self._position)
 
     def _corrupted(self, reason: str) -> WalCorrupted:
-        """Return the error for the hole's position, or else for the current position."""
+        """Return a `WalCorrupted` error with `reason` and the position of the damage.
+
+        That position is the hole's position if there is a hole, and otherwise the current position.
+        """
         at = self._hole or TornTail(self._segment, self._position)
         return WalCorrupted(at.segment, at.position, reason)
 
     def _end_segment(self) -> None:
-        """Record a segment's size, and a hole if its last record is incomplete."""
+        """Finish a segment: record its size, and treat an incomplete last record as a hole."""
         if self._buffer and self._hole is None:
             self._open_hole()
         self._longest = max(self._longest, self._position + len(self._buffer))
 
     def _consume(self, size: int) -> None:
-        """Drop bytes that were read."""
+        """Remove `size` parsed bytes from the buffer, and advance the position."""
         del self._buffer[:size]
         self._position += size
 
@@ -230,7 +234,7 @@ class Recovery:
         self._seed = segment_seed(log_id, self._segment)
 
     def _read_record(self) -> bool:
-        """Read one record; return whether there may be another."""
+        """Parse and replay the next buffered record; return whether a record was replayed."""
         if len(self._buffer) < HEADER_BYTES:
             return False
         seed = self._seed + self._position

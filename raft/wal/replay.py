@@ -70,7 +70,7 @@ class Replay:
             log.truncate(max(index, log.first_index))
 
     def _append(self, entries: Entries) -> None:
-        """Replace the log from the first index of `entries` on."""
+        """Append `entries`, replacing all existing entries at or after `entries.first_index`."""
         first, log = entries.first_index, self._log
         self._truncate(first)
         if log.last_index == log.base_index and first <= max(log.base_index, self._covered) + 1:

@@ -50,7 +50,7 @@ class SnapshotFiles:
         self._numbers = count(1 + max((int(n) for n in numbers if n.isdecimal()), default=0))
 
     def scoped(self, prefix: str) -> SnapshotFiles:
-        """Return a view whose file names begin with `prefix`, for one of many groups."""
+        """Return a `SnapshotFiles` for one Raft group, whose file names begin with `prefix`."""
         # The constructor would list the directory again for every group.
         view = object.__new__(SnapshotFiles)
         vars(view).update(vars(self), _prefix=prefix)
@@ -87,7 +87,7 @@ class SnapshotFiles:
         return SnapshotFile(name, size, checksum)
 
     def read(self, snapshot: Snapshot) -> Iterator[bytes]:
-        """Yield the application's data of any snapshot, streamed or not, in chunks.
+        """Yield a snapshot's application data in chunks, whether or not it is stored in a file.
 
         The checksum is verified before the last chunk is yielded. Do not use the restored state
         until all chunks have been read.

@@ -23,7 +23,7 @@ WATERMARK_BYTES: Final = _FIELDS.size + _CHECKSUM_BYTES
 
 @frozen
 class Watermark:
-    """The number of the last record that is known to be durable, with details of its log.
+    """The number of the last record that is known to be durable, and the log it belongs to.
 
     Attributes:
         log_id: The random ID of the log.

@@ -140,7 +140,7 @@ class WalWriter:
         return records[0] if len(records) == 1 else b"".join(records)
 
     def mark(self) -> bytes:
-        """Return a record that contains only the number up to which all records are durable.
+        """Return a record without a body, which states how far the log is durable.
 
         Raises:
             ValueError: No segment was begun, or the segment's header is not yet durable.
@@ -220,7 +220,7 @@ class WalWriter:
 
 
 def _until(state: HardState, part: Entries) -> HardState:
-    """Return the hard state with its commit index limited to the last entry of `part`."""
+    """Return `state` with its commit index capped at the last index of the entries `part`."""
     if not part or state.commit <= part.last_index:
         return state
     return HardState(state.term, state.voted_for, part.last_index, state.regressed)
