@@ -1,7 +1,7 @@
 """Local rules that decide whether a member's record is accepted into the member table.
 
 The rules check the record's versions, sizes and address, the number of members, and the
-application's filter. They are stateless, and independent of incarnations and member states.
+application's filter. The rules are stateless, and independent of incarnations and member states.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class Admission:
             config: The member's configuration.
             table: The member table.
             fits_probe: Returns whether a ping to the member with the given name fits in a packet.
-            accept: The application's filter; False rejects a member.
+            accept: The application's filter, which returns False to reject a member.
         """
         self._members_max = config.members_max
         self._by_name = not table.own.ip  # A member never changes its kind of transport.
@@ -47,8 +47,8 @@ class Admission:
         Args:
             node: The new record.
             known: The record that the new record would replace, if any.
-            members: The number of members, including admitted members that are not in the table
-                yet.
+            members: The number of members in the table, plus the members that were already accepted
+                but are not stored in the table yet.
         """
         versions = node.versions
         if len(versions) >= 3 and not 0 < versions[0] <= versions[1]:

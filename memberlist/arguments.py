@@ -1,6 +1,6 @@
 """Argument checks, which reject an invalid call before any state changes.
 
-A check that returns a value returns the normalised form to store.
+Some checks return the normalised argument, which the caller should store instead of the original.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ def check_seeds(seeds: Sequence[Any], check: Callable[[Any], Address]) -> list[A
 
 
 def check_names(names: Sequence[str], seeds: Sequence[Address]) -> list[str]:
-    """Return the member names that are expected at `seeds`: either none, or one per seed."""
+    """Validate and return the expected member names; `names` is empty or has one per seed."""
     if isinstance(names, str) or not isinstance(names, Iterable):
         raise TypeError(f"names must be a list of names, not {names!r}")
     names = [check_name(name) for name in names]
@@ -141,10 +141,12 @@ def check_address(address: Address) -> Address:
 
 
 def check_known(node: Node) -> Node:
-    """Validate and return a member from an earlier run, by the rules for records from peers.
+    """Validate and return a member record that was saved by an earlier run.
+
+    The record must satisfy the same limits as a record that is received from a peer.
 
     The IP is returned in canonical form, as in `check_address`. A record is checked only once, even
-    if many members share it.
+    if it is passed to many state machines.
     """
     if not isinstance(node, Node):
         raise TypeError(f"a known member must be a Node, not {type(node).__name__}")
@@ -178,9 +180,9 @@ def check_transport(own: Node, config: Config, known: Sequence[Node]) -> None:
 
 
 def check_time(now: float) -> float:
-    """Validate and return a time; it must be small enough for millisecond precision.
+    """Return `now`, which must be small enough for a float to resolve milliseconds.
 
-    This rejects wall-clock milliseconds or nanoseconds that are passed as seconds by mistake.
+    The check rejects wall-clock milliseconds or nanoseconds that are passed as seconds by mistake.
     """
     if type(now) is not float and not isinstance(now, (int, float)):
         raise TypeError(f"now must be a number of seconds, not {type(now).__name__}")

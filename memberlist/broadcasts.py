@@ -2,8 +2,8 @@
 
 This module owns the order in which broadcasts are sent, the replacement of broadcasts by key, and
 the transmit limit. It is independent of packets, members and time. `take` costs O(messages
-returned), regardless of the queue's length. To achieve that, broadcasts are stored in tiers by
-transmit count, and in buckets by size within a tier.
+returned), regardless of the queue's length. To achieve that cost, broadcasts with the same transmit
+count are grouped into a tier. Within a tier, broadcasts of the same size are grouped into a bucket.
 
 Source: SWIM section 4.1 (prefer the least-sent); memberlist `queue.go`.
 """
@@ -63,7 +63,7 @@ class _Tier:
         self.sizes: list[int] = []
 
     def push_all(self, size: int, chunk: list[Broadcast]) -> None:
-        """Push broadcasts of one size onto that size's stack; `chunk` has the newest last."""
+        """Push the broadcasts in `chunk`, which is ordered oldest first, onto the `size` stack."""
         bucket = self.buckets.get(size)
         if bucket is None:
             insort(self.sizes, size)
@@ -76,11 +76,14 @@ class _Tier:
 
 
 class BroadcastQueue:
-    """Orders broadcasts by fewest transmissions, then by largest size that fits, then newest.
+    """A queue that sends the broadcasts with the fewest transmissions first.
 
-    Deviation: here, "newest" means the broadcast that entered its tier last, so a stack keeps the
-    order at no cost. Go's memberlist compares sequence numbers, and loses a message when the
-    numbering restarts.
+    Among broadcasts with equal transmit counts, the largest broadcast that fits is sent first.
+    Among those of equal size, the newest broadcast is sent first.
+
+    Deviation: here, the "newest" broadcast is the last to have reached its current transmit count,
+    so a stack maintains the order without sorting. Go's memberlist compares sequence numbers, and
+    loses a message when the numbering restarts.
 
     >>> queue = BroadcastQueue()
     >>> _ = queue.add(b"old", key="a"), queue.add(b"news", key="a"), queue.add(b"b")
@@ -138,7 +141,7 @@ class BroadcastQueue:
     def take(
         self, *, room: int, parts: int, limit: int, times: int = 1
     ) -> tuple[list[bytes], list[Broadcast]]:
-        """Return as many messages as fit, for one packet that is sent to `times` members.
+        """Return as many messages as fit in one packet, which is sent to `times` members.
 
         Args:
             room: The available bytes. Each message costs its size plus 2 for its length entry.
@@ -180,7 +183,7 @@ class BroadcastQueue:
         messages: list[bytes],
         taken: list[tuple[int, list[Broadcast]]],
     ) -> int:
-        """Move the broadcasts that fit from one tier to `taken`; return the remaining space."""
+        """Move broadcasts from `tier` to `taken` while they fit; return the unused bytes."""
         sizes = tier.sizes
         index = bisect_right(sizes, room - 2) - 1
         while index >= 0 and len(messages) < parts:
@@ -243,7 +246,10 @@ class BroadcastQueue:
             del self._keyed[broadcast.key]
 
     def _compact(self) -> None:
-        """Remove superseded broadcasts from the stacks; `discard` calls this if there are many."""
+        """Remove superseded broadcasts from the stacks.
+
+        `discard` calls this method when many superseded broadcasts have accumulated.
+        """
         tiers = self._tiers
         self._tiers = [_Tier() for _ in tiers]
         for old, new in zip(tiers, self._tiers, strict=True):
@@ -257,8 +263,8 @@ class BroadcastQueue:
 class OrderedQueue:
     """Orders the application's broadcasts by fewest transmissions, then oldest first.
 
-    Deviation: memberlist sends the newest first. That suits membership updates, but the first
-    messages of a burst then arrive last, when receivers such as Serf reject them as too old.
+    Deviation: memberlist sends the newest first. That order suits membership updates. However, the
+    first messages of a burst then arrive last, and receivers such as Serf reject them as too old.
 
     >>> queue = OrderedQueue()
     >>> _ = queue.add(b"a", number=1), queue.add(b"bb", number=2), queue.add(b"c", number=3)

@@ -1,4 +1,4 @@
-"""Every setting of a member, with its unit, default and origin, and the valid combinations.
+"""The settings of a member: their units, defaults and sources, and their validation.
 
 Validation happens on construction, so every `Config` is valid.
 
@@ -81,8 +81,8 @@ class Config:
             is then lost, only a helper that responds quickly can prevent a suspicion.
         indirect_checks: Number of helpers used when a direct ping fails (k of SWIM).
         stream_pings: Whether a ping is also sent over TCP when the indirect pings are sent.
-        awareness_max: The number of local health scores, which range from 0 to `awareness_max` - 1.
-            The Lifeguard paper calls its limit S, and uses 8.
+        awareness_max: The exclusive upper bound of the local health score, which ranges from 0 to
+            `awareness_max` - 1. The Lifeguard paper calls its own bound S, and sets S to 8.
         suspicion_mult: The minimum suspicion timeout is `suspicion_mult` x `probe_interval` x
             max(1, log10(n)) for n members (alpha in Lifeguard).
         suspicion_timeout_max_mult: Ratio of the maximum to the minimum suspicion timeout (beta in
@@ -90,26 +90,27 @@ class Config:
         buddy_system: Whether a probe of a suspected member also carries the suspect message.
         scale_probe_timeout: Whether the probe timeout and the protocol period also grow with the
             health score, as in the Lifeguard paper. memberlist scales only the deadline of a probe.
-        blame_lateness: Whether to ignore that `handle_timeout` was called late, for example after
-            the process was paused. If True, a probe that times out during the pause makes the peer
-            suspect, as in memberlist, and suspicions expire as usual. If False, that probe only
-            raises the local health score, and an overdue suspicion is extended once by the minimum
-            timeout.
+        blame_lateness: Whether timeouts count against peers even if `handle_timeout` is called
+            late, for example after this process was paused. If True, a probe that times out during
+            the pause starts a suspicion, as in memberlist, and suspicions expire as usual. If
+            False, such a probe only raises the local health score, and a suspicion that expired
+            during the pause is extended once by the minimum suspicion timeout.
         gossip_interval: Interval between gossip rounds while broadcasts are queued; 0 disables
             gossip.
         gossip_nodes: Number of members that receive each gossip round; 0 disables gossip.
         gossip_to_the_dead_time: How long a dead member still receives gossip, and stays in the
             table.
         retransmit_mult: In a cluster of n members, each broadcast is sent `retransmit_mult` x
-            ceil(log10(n + 1)) times (lambda in SWIM). The last gossip round is sent to all of its
-            receivers, even if that exceeds the limit.
-        push_pull_interval: Interval between full state exchanges, before scaling by cluster size; 0
-            disables the exchanges.
+            ceil(log10(n + 1)) times (lambda in SWIM). A broadcast can exceed this limit in its last
+            gossip round, because all receivers of a round get the same packet.
+        push_pull_interval: The base interval between full state exchanges (push/pulls). Large
+            clusters use a multiple of this interval. 0 disables the periodic exchanges.
         dead_reclaim_time: After a member has been dead this long, it may rejoin at another address
             immediately. Before that time, its old address is pinged first. 0 means that the old
             address is always pinged first.
-        heal_interval: Interval at which one remembered dead member or configured seed is contacted,
-            to heal a partition longer than `gossip_to_the_dead_time`; 0 disables healing.
+        heal_interval: Interval between attempts to contact remembered dead members and the seeds of
+            earlier joins. These attempts heal a partition that lasts longer than
+            `gossip_to_the_dead_time`. 0 disables healing.
         remembered_max: Maximum number of dead members that are remembered for healing after their
             removal from the member table.
         remembered_time: How long a dead member is remembered after its removal from the table.
@@ -139,22 +140,23 @@ class Config:
         members_max: Maximum number of members in the table, including dead members.
         user_broadcasts_max: Maximum number of queued user broadcasts.
         user_broadcast_share: Fraction of the packets, 0 to 1, in which user broadcasts have
-            priority over queued membership updates. In each packet, the queue without priority gets
+            priority over queued membership updates. In each packet, messages of the other kind fill
             the remaining space.
         streams_max: Maximum number of concurrent inbound streams. The default equals memberlist's
             limit on concurrent push/pulls.
         outbound_streams_max: Maximum number of concurrent outbound streams; at the limit, joins and
             reliable messages are rejected.
         requests_remembered_max: Maximum number of received requests (joins, state exchanges and
-            reliable messages) that a member without an address remembers to detect duplicates. Each
-            request is remembered for twice `stream_timeout`. At the limit, new requests are
-            dropped.
+            reliable messages) that are remembered in order to detect duplicates. The setting
+            applies only to a member without an address. Each request is remembered for twice
+            `stream_timeout`. At the limit, new requests are dropped.
         pending_pings_max: Maximum number of pings awaiting an ack: the application's pings,
             indirect pings for other members, and pings that check a member's old address.
         parts_max: Maximum number of messages in one received packet, including nested messages.
         nesting_max: Maximum nesting depth of compound and compressed messages in a packet.
         packet_decompressed_max: Maximum decompressed size of one packet. The default is the maximum
-            packet size, because senders compress to save bytes and not to fit more data.
+            packet size, because senders compress only messages that would also fit in a packet
+            uncompressed.
         streams_buffered_max: Maximum bytes of incomplete messages buffered across all streams.
         frame_size_max: Maximum size of an encrypted or compressed stream frame.
         stream_decompressed_max: Maximum size to which one stream frame may expand.
@@ -270,7 +272,7 @@ class Config:
 
     @property
     def versions(self) -> bytes:
-        """Six version bytes: minimum, maximum and current, of the protocol and the application."""
+        """The minimum, maximum and current protocol version, then `app_versions`, as six bytes."""
         low, high, current = self.app_versions
         return bytes(
             (PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, self.protocol_version, low, high, current)

@@ -1,8 +1,8 @@
 """The failure detector: sends probes, relays indirect pings, and responds to pings.
 
 This module owns the probe in progress and the pings that await an ack, and decides whether a
-missing response affects the local health score or starts a suspicion. It only requests streams, and
-leaves the handling of suspicions to membership.py.
+missing response affects the local health score or starts a suspicion. exchange.py performs the
+stream pings that this module requests, and membership.py handles the suspicions.
 
 Source: SWIM section 3; Lifeguard (2018), LHA-Probe and Buddy System; memberlist `state.go`.
 """
@@ -72,12 +72,13 @@ class Probe:
         sequence: The sequence number of the direct ping and the indirect pings.
         sent_at: When the direct ping was sent.
         health: The local health score when the probe began.
-        timer: The timeout of the current stage: direct ping, indirect pings, or waiting for nacks.
+        timer: The timer that ends the probe's current stage. The stages are the direct ping, the
+            indirect pings, and the wait for nacks.
         deadline: When the probe fails; set when the indirect pings are sent.
         helpers: The members that were sent an indirect ping.
         nackers: Addresses of helpers that have sent a nack.
         nacks_expected: The number of helpers that can send a nack.
-        nacks_due: When the nack of the slowest healthy helper would have arrived.
+        nacks_due: The time by which the nacks of all healthy helpers should have arrived.
         stream: State of the stream ping: off, pending, failed, answered.
         failed: Whether the probe has failed and only the helpers' nacks are still expected.
     """
@@ -141,7 +142,7 @@ class _Question:
         name: The expected member's name.
         address: The address that is pinged.
         tries: The number of remaining attempts.
-        ended: Called with whether the ping was acknowledged.
+        ended: Called with True if the ping was acknowledged, and with False otherwise.
         timer: The timer that ends the current attempt.
     """
 
@@ -210,9 +211,9 @@ class FailureDetector:
     def next_answer(self, notify: Callable[[Node], None]) -> None:
         """Call `notify` once, with the next member that acknowledges a probe.
 
-        The member is a random choice, because members are probed in random order. Its ack proves
-        that the member is still at its address, whereas an address in the table may have been taken
-        by another member.
+        The member is a random choice, because members are probed in random order. The ack proves
+        that the member is still at its address. A member chosen directly from the table might have
+        lost its address to another member.
         """
         self._wanted = notify
 
@@ -289,7 +290,10 @@ class FailureDetector:
         probe.timer = core.timers.arm(now + timeout, self._ask_helpers, probe)
 
     def _send_with_accusation(self, node: Node, message: bytes) -> None:
-        """Ping with the suspect message attached, so that the member can refute (buddy system)."""
+        """Ping `node` and attach the suspect message about it (Lifeguard's buddy system).
+
+        The attached message lets the suspected member refute the suspicion immediately.
+        """
         accusation = encode_suspect(node.incarnation, node.name, self._core.name)
         both = encode_compound([message, accusation])
         if len(both) > self._news.room:  # With long names, only the ping fits.
@@ -358,7 +362,7 @@ class FailureDetector:
             self._open_stream_ping(probe)
 
     def stream_ping_ended(self, probe: Probe, answered: bool) -> None:
-        """Record the result of the stream ping, which is evaluated when the probe ends."""
+        """Record the result of the stream ping; the result is evaluated when the probe ends."""
         probe.stream = "answered" if answered else "failed"
 
     def nacked(self, nack: Nack, source: Address) -> None:
@@ -402,9 +406,10 @@ class FailureDetector:
     def _blame_ourselves(self, probe: Probe) -> None:
         """Raise the local health score after a failed probe, by the number of missing nacks.
 
-        A helper that runs Go's memberlist sends a nack only after its whole probe timeout. In the
-        LAN and WAN presets, that is after the end of the period. Missing nacks are therefore
-        counted after 1.5 probe timeouts: one for the helper's ping, and a half for network latency.
+        A helper that runs Go's memberlist sends a nack only after its whole probe timeout. With the
+        LAN and WAN presets, such a nack arrives after the probe period has ended. Missing nacks are
+        therefore counted 1.5 probe timeouts after the indirect pings were sent. This delay allows
+        one timeout for the helper's ping, and half a timeout for network latency.
         """
         core = self._core
         if not probe.nacks_expected:
@@ -511,7 +516,7 @@ class FailureDetector:
         Args:
             name: The expected member's name.
             address: The address to ping.
-            ended: Called once, with whether the ping was acknowledged.
+            ended: Called once, with True if a ping was acknowledged and with False otherwise.
             tries: The number of pings to send before concluding that the member is not there.
         """
         if len(self._waiting) >= self._core.config.pending_pings_max:

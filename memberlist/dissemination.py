@@ -73,7 +73,7 @@ class Dissemination:
         self.farewell_told = False
 
     def fits_probe(self, name: str) -> bool:
-        """Return whether a ping with `name` and the local name fits in a packet."""
+        """Return whether a ping from this member to the member `name` fits in a packet."""
         limit = self._name_size_max  # A character takes four bytes at most.
         return 4 * len(name) <= limit or len(name.encode("utf-8", "surrogateescape")) <= limit
 
@@ -229,7 +229,9 @@ class Dissemination:
         self.send_plain(node.address, accusation, node)
 
     def _wants_gossip(self, node: Node) -> bool:
-        """Return whether a member that is not alive receives gossip, so that it can refute.
+        """Return whether to gossip to `node`, which is suspect, is dead or has left.
+
+        The gossip lets the member learn of a suspect or dead message about itself and refute it.
 
         Suspected members always receive gossip. Dead members receive gossip for
         `gossip_to_the_dead_time`. Members that have left receive none.
@@ -247,8 +249,9 @@ class Dissemination:
 
         While both queues have messages, `user_broadcast_share` decides which queue has priority.
 
-        Deviation: memberlist gives the application only the space that membership updates leave, so
-        that user messages starve under churn (memberlist #299).
+        Deviation: memberlist gives the application only the space that membership updates do not
+        use. User messages are therefore starved when the membership changes frequently (memberlist
+        #299).
         """
         limit = self._retransmit_limit()
         if not self._user_count:

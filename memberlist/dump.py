@@ -1,4 +1,4 @@
-"""Members and suspicions as plain values, for a bug report."""
+"""Convert members and suspicions to built-in Python values, for a bug report."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def dump_members(table: MemberTable) -> dict[str, dict[str, Any]]:
 
 
 def dump_suspicions(suspicions: Mapping[str, Suspicion]) -> dict[str, dict[str, Any]]:
-    """Return the running suspicions by the suspected member's name."""
+    """Return the active suspicions, keyed by the suspected member's name."""
     return {
         name: {
             "suspected_by": suspicion.suspected_by,

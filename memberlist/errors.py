@@ -1,7 +1,8 @@
 """The exceptions of the `memberlist` package.
 
-An input that raises has not changed any state. Only the codec's functions raise `DecodeError` to
-their caller. The state machine converts that error to a `PacketRejected` or `StreamRejected` event.
+If an input method raises an exception, the state machine is unchanged. Only the codec's functions
+raise `DecodeError` to their caller. The state machine converts that error to a `PacketRejected` or
+`StreamRejected` event.
 """
 
 from __future__ import annotations

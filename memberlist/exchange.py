@@ -160,13 +160,15 @@ class Exchanges:
             entropy: Returns random bytes for nonces.
             user_state: Returns the application state for a push/pull. Its argument is True for a
                 join.
-            ask: Pings an address, twice if necessary, to check whether a named member is there, and
-                calls back with the result; returns False if no ping can be sent now.
+            ask: A function that pings an address up to twice to check whether a named member is
+                there, and passes the result to a callback. It returns False if no ping can be sent
+                now.
             stream_ping_ended: Called with the result of a fallback ping.
-            next_answer: Calls back with the next member that acknowledges a probe.
-            contacted: Called with each seed, and whether states were exchanged with it.
-            announce: Sends this member's record to a peer whose state contained a claim that this
-                member refuted.
+            next_answer: Registers a callback that receives the next member to acknowledge a probe.
+            contacted: Called after each attempt to contact a seed, with the seed's address and
+                whether the state exchange succeeded.
+            announce: Sends this member's record to a peer. It is called after this member has
+                refuted a claim in that peer's push/pull state.
         """
         self._core = core
         self._table = table
@@ -213,8 +215,9 @@ class Exchanges:
     def start(self) -> None:
         """Begin the periodic push/pulls, at a random offset in the first period.
 
-        Deviation: memberlist does not scale the first period. A large cluster whose members start
-        from a snapshot (`known`) would have as many concurrent push/pulls as it has members.
+        Deviation: memberlist does not scale the first period. Without scaling, a large cluster
+        whose members start from a snapshot (`known`) would have as many concurrent push/pulls as it
+        has members.
         """
         interval = push_pull_scale(self._core.config.push_pull_interval, len(self._table))
         if interval:
@@ -277,7 +280,7 @@ class Exchanges:
         return join.number
 
     def contact(self, addresses: Sequence[Address]) -> None:
-        """Exchange states with the members at some addresses, without a `JoinFinished`."""
+        """Exchange states with the members at `addresses`; no `JoinFinished` event is emitted."""
         self._begin(_Join(0, tuple(addresses), [None] * len(addresses)))
 
     def _begin(self, join: _Join) -> None:
@@ -292,7 +295,7 @@ class Exchanges:
         return stream.number
 
     def stream_ping(self, probe: Probe) -> None:
-        """Ping a member on a stream, until the probe's deadline."""
+        """Ping the probed member on a stream, which times out at the probe's deadline."""
         timeout = max(probe.deadline - self._core.now, 0.001)
         stream = self._open(probe.node.address, PING, timeout)
         stream.probe = probe
@@ -302,7 +305,7 @@ class Exchanges:
         """Exchange states with the next member that acknowledges a probe.
 
         Deviation: memberlist chooses any member that it considers alive. If that member has just
-        died, and a member of another cluster got its address, the exchange would merge both
+        died, and a member of another cluster now has its address, the exchange would merge both
         clusters.
         """
         self._next_answer(self._push_pull)
@@ -353,7 +356,7 @@ class Exchanges:
         self._transport.send(stream.number, data, eof=eof)
 
     def _close(self, stream: _Stream) -> None:
-        """Close a stream; later reports from the driver about it are ignored."""
+        """Close a stream; the driver's later inputs for that stream are ignored."""
         self._forget(stream)
         self._transport.close(stream.number)
 
@@ -402,7 +405,10 @@ class Exchanges:
         return number
 
     def opened(self, number: int) -> None:
-        """Build and send the request once a stream is connected, so that the request is current."""
+        """Build and send the request of a stream that has just connected.
+
+        The request is not built earlier, so that it contains the current state.
+        """
         stream = self._streams.get(number)
         if stream is None or stream.opened or stream.purpose is SERVE:
             return
@@ -444,7 +450,7 @@ class Exchanges:
             self._actions[stream.purpose](stream, message)
 
     def _feed(self, stream: _Stream, data: bytes) -> StreamMessage | None:
-        """Pass bytes to a stream's decoder; raise if all decoders together buffer too much."""
+        """Pass bytes to a stream's decoder; raise if `streams_buffered_max` is exceeded."""
         self._buffered -= stream.decoder.pending
         message = stream.decoder.feed(data)
         self._buffered += stream.decoder.pending

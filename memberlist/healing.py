@@ -1,15 +1,15 @@
 """Heal a partition that lasted so long that both sides have forgotten each other.
 
 This module owns the seeds of joins and the list of lost members, which are members that were
-declared dead or could not be reached. An address does not identify a member, because another
-member, even of another cluster, may have taken the address. A lost member is therefore pinged by
-name, with one small packet, and states are exchanged only if it responds. Two kinds of seeds are
-contacted without that ping: seeds at which no member was ever reached, and host names, which may
-resolve to a different address each time.
+declared dead or could not be reached. An address does not identify a member, because the address
+may since have been assigned to another member, possibly in another cluster. A lost member is
+therefore pinged by name, with one small packet, and states are exchanged only if it responds. Two
+kinds of seeds are contacted without that ping: seeds at which no member was ever reached, and host
+names, which may resolve to a different address each time.
 
-The rate of attempts is fixed for the whole cluster, and each of n members makes 1/n of the
-attempts. A seed or a dead member's address therefore receives no more packets from a thousand
-members than from three.
+The cluster's total rate of contact attempts is independent of the cluster's size, and each of n
+members makes 1/n of the attempts. A seed or a dead member's address therefore receives no more
+packets from a thousand members than from three.
 
 Source: foca's periodic announce to down members; ScaleCube's sync with seeds. memberlist has no
 such mechanism, so the two sides stay separate forever (memberlist #222).
@@ -43,7 +43,8 @@ class _Seed:
 
     Attributes:
         address: The address as the application passed it.
-        reached: Whether a member was ever reached there. That member is then tracked by name.
+        reached: Whether a member was ever reached there. If so, healing pings that member by name
+            if it is lost.
         failing_since: When the address stopped responding; None if the last attempt succeeded.
     """
 
@@ -68,9 +69,9 @@ class Healer:
         Args:
             core: Clock, timers and randomness.
             table: The member table.
-            ask: Sends one ping for a name to an address, and calls back if the ping is
+            ask: Pings a named member at an address once, and invokes a callback if the ping is
                 acknowledged.
-            contact: Exchanges states with the members at some addresses.
+            contact: Exchanges states with the members at the given addresses.
         """
         self._core = core
         self._table = table
@@ -114,10 +115,11 @@ class Healer:
     def remember(self, name: str, address: Address) -> None:
         """Remember a lost member that is not in the table.
 
-        Above `remembered_max`, a member from the middle of the list is dropped. The earliest and
-        the latest members are kept, because a partition may begin before or after a series of
-        crashes. Members at seed addresses are dropped last, because the other side of a partition
-        may know no other members.
+        If the list then exceeds `remembered_max`, a member from the middle of the list is dropped.
+        The members that were lost first and last are kept, because a partition may begin before or
+        after a series of crashes that fills the list. Members at seed addresses are dropped only if
+        no other member can be dropped, because the other side of a partition may know no other
+        members.
         """
         limit = self._core.config.remembered_max
         self._remembered.pop(name, None)
@@ -130,7 +132,10 @@ class Healer:
         self.wake()
 
     def forget(self, name: str, address: Address | None) -> bool:
-        """Stop contacting a member and any seed at its address; return whether either existed."""
+        """Stop contacting the member `name` and any seed at `address`.
+
+        Return whether the member or such a seed was being remembered.
+        """
         remembered = self._remembered.pop(name, None)
         if remembered is not None:
             address = remembered[1]
@@ -147,7 +152,7 @@ class Healer:
             self._timer = self._core.timers.arm(self._core.now + delay, self._heal)
 
     def stop(self) -> None:
-        """Stop contacting lost members and seeds until `wake`."""
+        """Stop contacting lost members and seeds until `wake` is called."""
         self._core.timers.cancel(self._timer)
         self._timer = None
 
@@ -182,7 +187,10 @@ class Healer:
         self._ask(name, address, partial(self._contact, [address]))
 
     def _lost(self) -> list[tuple[str, Address]]:
-        """Return the lost members' names and addresses; drop rejoined and expired members."""
+        """Return the lost members' names and addresses.
+
+        Remembered members that have rejoined, or whose `remembered_time` has expired, are removed.
+        """
         oldest = self._core.now - self._core.config.remembered_time
         for name, (since, _) in list(self._remembered.items()):
             if since < oldest or name in self._table:
@@ -196,7 +204,10 @@ class Healer:
         return {node.address for node in self._table if node.state <= SUSPECT}
 
     def _try_seeds(self, share: float) -> None:
-        """Exchange states with the seeds that are due, unless a known member has the address."""
+        """Exchange states with each seed that `_is_due` selects.
+
+        A seed is skipped if an alive or suspect member has the seed's address.
+        """
         alone = not self._table.has_company
         due = [key for key in list(self._seeds) if self._is_due(key, share, alone=alone)]
         inhabited = self._inhabited() if due else set()

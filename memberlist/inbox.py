@@ -68,8 +68,9 @@ class Inbox:
     def _on_parts(self, message: bytes, source: Address) -> None:
         """Handle the parts of a compound or compressed message, and skip malformed parts.
 
-        After a ping or an ack for another member, the remaining parts are dropped. They were meant
-        for the previous member at this address, which may belong to another cluster.
+        If a part is a ping or an ack that was meant for another member, the remaining parts are
+        dropped. Those parts were meant for the previous member at this address, which may belong to
+        another cluster.
         """
         parts, lost = self._split(message)
         core = self._core
@@ -99,7 +100,10 @@ class Inbox:
         self._detector.relay(decode_indirect_ping(message), source)
 
     def _on_ping_among_others(self, message: bytes, source: Address) -> None:
-        """Serve a direct or indirect ping in a compound; correct peers include at most one."""
+        """Handle a direct or indirect ping that is part of a compound message.
+
+        A correct peer puts at most one ping in a packet.
+        """
         self._asked += 1
         if self._asked > ASKED_MAX:
             self._core.reject(

@@ -99,24 +99,27 @@ class Memberlist:
             `(name, 0)`.
         config: The settings, such as `Config.lan()`.
         rng: The only source of randomness in the protocol: `Random()` in production, a seeded
-            generator in tests. One number from `rng`, together with the name, seeds this member's
-            own generator, so that members with the same seed are not synchronised.
+            generator in tests. The member seeds a private generator from its name and one number
+            from `rng`. Members whose `rng` has the same seed therefore still make different random
+            choices.
         now: The current time.
         meta: The application's metadata, at most `config.meta_size_max` bytes.
-        incarnation: The highest incarnation of an earlier run, if known. This run starts with the
-            next higher incarnation, capped at the maximum, so that no stale record takes
-            precedence.
+        incarnation: The highest incarnation that this member used before a restart, if known. The
+            member starts with `incarnation` + 1, capped at the maximum, so that its new record
+            overrides its records from before the restart.
         keyring: Keys to encrypt with; you may change them at any time. An empty keyring encrypts
             nothing until a key is added.
         entropy: Returns random bytes for nonces. The default is the operating system's generator.
         user_state: Returns the application state for a push/pull; its argument is True for a join.
-        accept: Called for a new or changed member; False rejects the member.
-        accept_merge: Called with the peer's member records during a join; False rejects the join.
+        accept: Called with the record of each new or changed member. Return False to reject the
+            record.
+        accept_merge: Called with the peer's member records during a join. Return False to reject
+            the join.
         stream_ping: Returns whether a member may be pinged over TCP; used only if
             `config.stream_pings` is set.
-        known: Members to treat as alive at the start, for example from a snapshot. The failure
-            detector finds the members that are gone. State machines that are given the same
-            `Roster` share its memory.
+        known: Members to treat as alive at the start, for example from a snapshot. If some of these
+            members are no longer running, the failure detector declares them dead. State machines
+            that are given the same `Roster` share its memory.
 
     Raises:
         ValueError, TypeError: An argument is out of range or has the wrong type.
@@ -262,7 +265,10 @@ class Memberlist:
 
     @property
     def is_disputed(self) -> bool:
-        """Whether this member is pinging another address that claims this member's name."""
+        """Whether this member is checking a name conflict over its own name.
+
+        The check is a ping to the other address at which the name was announced.
+        """
         return self._membership.is_disputed
 
     @property
@@ -335,8 +341,8 @@ class Memberlist:
     def receive_datagram(self, data: bytes, source: Address, now: float) -> None:
         """Process one UDP packet, which may contain any bytes.
 
-        Outputs: an ack; events for the accepted updates; or `PacketRejected`, once for each part
-        that is malformed.
+        Outputs: an ack if the packet contains a ping, events for the accepted updates, and one
+        `PacketRejected` for each malformed part.
 
         Raises:
             TypeError: `data` is not `bytes`, or `source` is not an address.
@@ -440,12 +446,13 @@ class Memberlist:
             names: The expected member name at each seed, for example from a snapshot. Each member
                 is first pinged by name. If the member does not respond, its seed is skipped,
                 because another cluster may now use that address.
-            remember: Whether seeds, or the named members, are retried periodically while they are
-                missing.
+            remember: Whether to remember the seeds, and retry them periodically to heal a
+                partition. If `names` is given, the named members are remembered instead.
 
         Raises:
-            ValueError: `seeds` is empty or contains an invalid address; or `names` is given, and
-                either differs from `seeds` in length or names a seed that is not an IP address.
+            ValueError: `seeds` is empty or contains an invalid address. If `names` is given, the
+                error is also raised when `names` and `seeds` differ in length, or a seed is not an
+                IP address.
             QueueFull: `config.outbound_streams_max` streams are in progress already.
             NotRunning: This member is leaving or has left.
         """
@@ -485,7 +492,7 @@ class Memberlist:
         """Rejoin the cluster after a `leave`, or cancel a leave in progress.
 
         This member announces a higher incarnation to the members that it knew, and exchanges states
-        with one of them. Also call `join` if those members may be gone.
+        with one of them. Also call `join` if those members may no longer be running.
 
         Raises:
             ValueError: `leave` was not called before.
@@ -528,8 +535,8 @@ class Memberlist:
         """Ping a member by name at an address, and exchange states with it if it responds.
 
         Without this call, lost members are contacted automatically for `config.remembered_time`. If
-        a different member now has the address, it receives only one ping, so that this member does
-        not join another cluster by mistake.
+        a different member now has the address, that member receives one ping and no state is
+        exchanged. This member therefore cannot join another cluster by mistake.
 
         Raises:
             ValueError: `address` is not an IP and a port.
@@ -558,12 +565,13 @@ class Memberlist:
     def update_address(self, address: Address, now: float) -> None:
         """Announce a new address, under a new incarnation.
 
-        The driver must already listen on the new address. Members and suspicions are kept. Other
-        members first ping the old address, and accept the new address if no response arrives within
-        twice `config.probe_timeout`. If the old address still responds, they report a
-        `NameConflict` until they learn of the move from this member. Go's memberlist accepts a new
-        address only after a member has left. In a pool with Serf or Consul agents, call `leave`,
-        wait for `MemberlistLeft`, then call this method and `rejoin`.
+        The driver must already listen on the new address. The member table and the active
+        suspicions are unchanged. Other members first ping the old address, and accept the new
+        address if no response arrives within twice `config.probe_timeout`. If the old address still
+        responds, the other members report a `NameConflict` until this member notifies them of the
+        move. Go's memberlist accepts a new address only after a member has left. In a pool with
+        Serf or Consul agents, call `leave`, wait for `MemberlistLeft`, then call this method and
+        `rejoin`.
 
         Raises:
             ValueError, TypeError: `address` is not an address at which peers can reach this member.
@@ -749,7 +757,7 @@ class Memberlist:
         return node
 
     def _check_meta(self, meta: bytes, address: Address | None = None) -> None:
-        """Reject metadata that would make this member's alive message exceed a packet."""
+        """Reject metadata with which this member's alive message would not fit in a packet."""
         limit = self._core.config.meta_size_max
         if len(check_bytes(meta, "meta")) > limit:
             raise PayloadTooLarge(len(meta), limit)

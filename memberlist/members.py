@@ -1,7 +1,7 @@
 """The member table, its probe order, and random selection of members.
 
 This module owns the records, the probe rotation, and the time at which a member stopped being
-alive. It applies no protocol rules, and stores the records that it is given. No method on the
+alive. The table stores records without applying any protocol rules. No method on the
 packet-handling path scans the table.
 
 Source: SWIM section 4.3 (round robin over a shuffled list); memberlist `state.go`, `util.go`.
@@ -29,8 +29,8 @@ class MemberTable:
     """Every known member by name, including this member.
 
     The probe rotation is a Fisher-Yates shuffle that takes one step per probe. Each round is a
-    uniformly random permutation, and a new member gets a random position in the current round. No
-    single tick shuffles the whole table.
+    uniformly random permutation, and a new member gets a random position in the current round. The
+    whole table is therefore never shuffled in a single step.
     """
 
     __slots__ = (
@@ -87,8 +87,8 @@ class MemberTable:
     def settle(self) -> None:
         """Save memory by sharing records with other tables in this process.
 
-        After the table has switched to shared records, iteration is ordered by name, regardless of
-        what the other tables contain.
+        After the table has switched to shared records, iteration is ordered by name. The order
+        therefore does not depend on the contents of the other tables.
         """
         records = self._records
         if self._size < _SHARED_FROM or 16 * len(records) <= self._size:
@@ -154,14 +154,14 @@ class MemberTable:
 
     @property
     def versions(self) -> dict[bytes, bool]:
-        """A mapping from each distinct `Node.versions` value to whether an alive member has it."""
+        """The distinct `Node.versions` values, each mapped to True if an alive member has it."""
         found: dict[bytes, bool] = {}
         for versions, is_alive in self._kinds:
             found[versions] = is_alive or found.get(versions, False)
         return found
 
     def remove(self, name: str) -> None:
-        """Remove a member; its name stays in the probe rotation until the rotation reaches it."""
+        """Remove a member; its name is removed from the probe rotation lazily, at its next turn."""
         node = self.get(name)
         assert node is not None
         self._uncount(node)
@@ -178,7 +178,7 @@ class MemberTable:
             self._gone.clear()
 
     def next_probe(self) -> Node | None:
-        """Return the next other member to probe, alive or suspect; None if there is none.
+        """Return the next alive or suspect peer to probe, or None if there is no such peer.
 
         Each such member is returned once per round. The cost is amortised O(1), plus the cost of
         skipping members that are dead or have left.
@@ -263,7 +263,7 @@ class MemberTable:
         return any(node.state is SUSPECT for node in self.not_alive())
 
     def not_alive(self) -> list[Node]:
-        """Return the suspect, dead and left members, ordered by when they entered that state."""
+        """Return the members that are not alive, ordered by when their current state began."""
         return [node for name in self._since if (node := self.get(name)) is not None]
 
     def check_invariants(self) -> None:

@@ -99,9 +99,9 @@ class Membership:
             news: Gossips the accepted claims.
             accept: The application's filter for one member.
             accept_merge: The application's filter for a whole join.
-            ask: Pings an address, twice if necessary, to check whether a named member is there, and
-                calls back with the result; returns False if no ping can be sent now.
-            forgotten: Called with each dead member that leaves the table.
+            ask: Pings an address up to twice to check whether a named member is there, and passes
+                the result to a callback. It returns False if no ping can be sent now.
+            forgotten: Called with each dead member that is removed from the table.
         """
         self._core = core
         self._table = table
@@ -128,7 +128,7 @@ class Membership:
 
     @property
     def suspicions(self) -> dict[str, Suspicion]:
-        """The running suspicions by member's name."""
+        """The active suspicions, keyed by the suspected member's name."""
         return {name: running.suspicion for name, running in self._running.items()}
 
     # --- alive -------------------------------------------------------------------------------
@@ -196,7 +196,7 @@ class Membership:
         self._core.emit(NodeRefused(node, reason))
 
     def _correct(self, known: Node, to: Address) -> None:
-        """Send the stored record to a member that announced a stale one, so that it can refute.
+        """Send the record `known` to its member, which announced a stale incarnation.
 
         Deviation: memberlist does not correct a restarted member's stale incarnation until the next
         push/pull (memberlist #311).
@@ -213,7 +213,7 @@ class Membership:
 
     @property
     def is_disputed(self) -> bool:
-        """Whether this member's name is also known at another address, which is being checked."""
+        """Whether this member is pinging another address at which its name was announced."""
         return self._core.name in self._asking
 
     def _moved(self, known: Node, node: Node, source: Address | None) -> None:
@@ -225,7 +225,7 @@ class Membership:
         Deviation: memberlist has only the global timer (memberlist #307), and accepts a move with a
         lower incarnation. Here the incarnation must always be higher, so that a stale record cannot
         move a member. If a member restarts elsewhere with a lower incarnation and its old address
-        does not respond, it is sent the incarnation that it must exceed.
+        does not respond, this member sends it the stored incarnation to exceed.
         """
         if node.incarnation > known.incarnation and self._may_move(known):
             self._welcome(node, known)
@@ -241,11 +241,10 @@ class Membership:
         return 0 < self._core.config.dead_reclaim_time <= self._core.now - since
 
     def _dispute(self, claim: AddressClaim) -> None:
-        """Ping `claim.asked`, unless a claim for this name is pending or recently conflicted.
+        """Ping `claim.asked`, unless the name has a pending claim or a recent conflict.
 
-        During the ping, the claimant may raise its incarnation to refute other members. The newest
-        record is kept, because the claimant would ignore a suspect message for an older
-        incarnation.
+        During the ping, the claiming member may raise its incarnation. The pending claim then takes
+        the newer record, because that member ignores suspicions of older incarnations.
         """
         if bool(claim.other.ip) != bool(self._table.own.ip):  # Wrong kind of transport.
             self._refuse(claim.other, "bad-address")
@@ -401,7 +400,7 @@ class Membership:
     # --- dead and left ------------------------------------------------------------------------
 
     def dead(self, claim: Dead, source: Address | None, *, own: bool = False) -> None:
-        """Apply a dead claim; if the sender is the member declared dead, the claim is a leave.
+        """Apply a dead claim. A member's dead claim about itself means that it is leaving.
 
         Args:
             claim: The claim.
@@ -488,7 +487,7 @@ class Membership:
             self._forgotten(node)
 
     def forget(self, name: str) -> bool:
-        """Forget a dead or left member immediately and permanently; return whether it was known."""
+        """Permanently remove a member that is dead or has left; return whether it was removed."""
         if name not in self._reaping:
             return False
         self._core.timers.cancel(self._reaping[name])
@@ -508,7 +507,7 @@ class Membership:
     # --- this member -------------------------------------------------------------------------
 
     def _alive_about_self(self, node: Node, source: Address | None, accuser: str = "") -> None:
-        """Apply an alive claim about this member; refute it if it is wrong and not stale."""
+        """Apply an alive claim about this member; refute wrong data unless the claim is stale."""
         own = self._table.own
         if self._core.leaving:
             return
@@ -532,20 +531,21 @@ class Membership:
             self._refute(node.incarnation, accuser, "alive", source)
 
     def _explain_move(self, former: Node, to: Address | None) -> None:
-        """Send a leave for the former address, then the current record, to an outdated peer.
+        """Report this member's new address to a peer that still has the former address.
 
-        The peer cannot detect the move by a ping, because the former address may still respond.
+        The peer is sent a leave message for the former record, and then the current record. A ping
+        would not reveal the move, because the former address may still respond.
         """
         if to is not None:
             self._news.send_plain(to, encode_dead(former.incarnation, former.name, former.name))
             self._news.send_plain(to, self.own_message())
 
     def _refute(self, claimed: int, accuser: str, claim: str, source: Address | None) -> None:
-        """Announce a higher incarnation than the claim's, directly to its source and by gossip.
+        """Refute a claim by gossiping a higher incarnation, and also sending it to `source`.
 
-        Deviation: memberlist wraps around at the maximum u32, which evicts a member permanently
-        (memberlist #358). Here the incarnation stays at the maximum. Suspect and dead messages with
-        the maximum incarnation are ignored, because their subject could not refute them.
+        Deviation: memberlist's 32-bit incarnation wraps around to 0, which evicts a member
+        permanently (memberlist #358). Here the incarnation stays at the maximum. Suspect and dead
+        messages with the maximum incarnation are ignored, because they cannot be refuted.
         """
         own = self._table.own
         incarnation = min(max(own.incarnation, claimed) + 1, INCARNATION_MAX)
@@ -567,7 +567,7 @@ class Membership:
 
         Deviation: memberlist ignores the stale claim. A peer that lost every copy of the refutation
         then declares this member dead although its probes succeed (seen at 30 % loss). Nothing is
-        sent within one period of the refutation, because the two messages may have crossed.
+        sent for one probe interval after a refutation, which may still be in transit.
         """
         if known is None or known.name != self._core.name or source is None:
             return
@@ -582,7 +582,7 @@ class Membership:
         self._news.announce(own.name, self.own_message())
 
     def stop(self) -> None:
-        """Forget dead and left members, and mark suspects as alive, ready for a `rejoin`.
+        """Prepare for a `rejoin`: remove dead and left members, and mark suspects as alive.
 
         This cancels the members' timers. After a `rejoin`, the failure detector probes the former
         suspects again.
@@ -664,9 +664,10 @@ class Membership:
             self._refute(node.incarnation, accuser, claim, None)
 
     def _merge_not_alive(self, node: Node) -> None:
-        """Accept a left state; turn a dead or suspect state into a local suspicion.
+        """Merge a push/pull record whose state is left, dead or suspect.
 
-        A state exchange alone therefore never declares a member dead, and the member can refute.
+        A left record is applied as a leave. A dead or suspect record only starts a suspicion, which
+        the member can refute, so a state exchange alone never declares a member dead.
         """
         if node.state is LEFT:
             self.dead(Dead(node.incarnation, node.name, node.name), None)
@@ -674,7 +675,7 @@ class Membership:
             self.suspect(Suspect(node.incarnation, node.name, self._core.name), None)
 
     def _merge_refusal(self, state: PushPull, news: list[Node]) -> str | None:
-        """Return why a peer's state is rejected, or None; `news` has the records that differ."""
+        """Return why `state` is rejected, or None; `news` is its new and changed records."""
         alive = {node.versions for node in news if node.state is ALIVE}
         # Keep the order, because the reason names the first incompatible version.
         everyone = dict.fromkeys(node.versions for node in news)

@@ -1,8 +1,8 @@
 """The record of one member: name, address, metadata, incarnation and state.
 
-This module owns the record that the table, the wire and the application share, and the two
-conversions between an IP address's string and packed forms. It is independent of rules, queues and
-time.
+This module defines `Node`, which the member table, the codec and the application all use. The
+module also converts IP addresses between their string and packed forms. It is independent of rules,
+queues and time.
 
 Source: SWIM section 4.2 (incarnations), memberlist `state.go`, `net.go`.
 """
@@ -131,7 +131,8 @@ def pack_ip(host: str) -> bytes:
     r"""Return an IP's 4 or 16 bytes.
 
     An IPv4 address inside IPv6 (`::ffff:10.0.0.1`, as dual-stack sockets report it) becomes 4
-    bytes, because peers compare addresses bytewise. A zone (`%eth0`) is local and not sent.
+    bytes, because peers compare addresses bytewise. An IPv6 zone (`%eth0`) is dropped, because it
+    is meaningful only on the local host.
 
     Raises:
         ValueError: `host` is not an IP address.

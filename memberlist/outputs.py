@@ -1,7 +1,8 @@
 """The outputs of a `Memberlist`: effects for the driver, events for the application.
 
-Effects have imperative names, and may fail. Events have past-tense names, and include the evidence
-for what they report. Effects and events share one queue, in the order in which they occurred.
+Effects have imperative names, and the protocol tolerates an effect that fails. Events have
+past-tense names, and include the evidence for what they report. Effects and events share one queue,
+in the order in which they occurred.
 """
 
 from __future__ import annotations
@@ -113,8 +114,8 @@ class Evidence:
     """Why a member is suspected or was declared dead.
 
     Attributes:
-        suspected_by: The first member to raise the suspicion; the local name if the local probe
-            failed.
+        suspected_by: The name of the first member to raise the suspicion. It is this member's name
+            if a local probe started the suspicion.
         confirmed_by: The members that confirmed the suspicion independently, in order.
         since: When the suspicion began locally, in seconds on the caller's clock.
         timeout: The time allowed for a refutation, in seconds from `since`. Later confirmations may
@@ -169,7 +170,7 @@ class SeedOutcome:
 
 @frozen
 class MemberJoined:
-    """A member is now alive that was unknown, was dead, or had left."""
+    """A member became alive after being unknown, being dead, or having left."""
 
     node: Node
 
@@ -220,8 +221,8 @@ class MemberFailed:
 
     Attributes:
         node: The record, in state dead.
-        declared_by: The member that declared the failure; the local name if the local suspicion
-            timer expired.
+        declared_by: The name of the member that declared the failure. It is this member's name if
+            the local suspicion timer expired.
         evidence: The preceding local suspicion, if there was one.
     """
 
@@ -242,7 +243,7 @@ class MemberForgotten:
     """A member was removed from the table after it had died or left.
 
     The removal happens after `gossip_to_the_dead_time`, or when `forget` is called. When this
-    member itself leaves, such members are removed without this event.
+    member itself leaves, it removes all dead and departed members without emitting this event.
     """
 
     node: Node
@@ -281,7 +282,8 @@ class AccusationRefuted:
     """This member refuted a claim that it is suspect or dead, or a claim with wrong data.
 
     Attributes:
-        accuser: The member that sent the claim; its address if the message had no name.
+        accuser: The name of the member that sent the claim, or the sender's address if the message
+            contained no name.
         claim: `suspect`, `dead`, or `alive` for a record of this member with wrong data.
         incarnation: This member's new incarnation.
     """
@@ -332,9 +334,9 @@ class AddressUnreachable:
     """Other members consider this member dead, and no packet reaches its advertised address.
 
     This event follows `AccusationRefuted` if no packet and no inbound stream has arrived since the
-    previous refutation. The suspect or dead claim must then have arrived on an outbound stream. If
-    the advertised address is wrong, call `Memberlist.update_address`. A firewall or a missing port
-    mapping causes the same event.
+    previous refutation. In that case, the suspect or dead claim can only have arrived on a stream
+    that this member opened. If the advertised address is wrong, call `Memberlist.update_address`. A
+    firewall or a missing port mapping causes the same event.
 
     Attributes:
         address: This member's advertised address.
@@ -441,7 +443,7 @@ class UserStateReceived:
     Attributes:
         source: The peer's address.
         state: The result of the peer's `user_state` function; never empty.
-        join: Whether the exchange was part of a join, by either side.
+        join: Whether the exchange was part of a join, regardless of which member was joining.
     """
 
     source: Address

@@ -30,7 +30,8 @@ class Directory:
         numbers: The index of each name in `names`.
         order: An array of all indexes into `names`, which `SharedNames` copies as its initial
             order.
-        records: The dict class for the records that differ from this directory.
+        records: A dict subclass in which a table stores its records that differ from this
+            directory. Lookups of other names fall back to the directory.
     """
 
     __slots__ = ("__weakref__", "by_name", "names", "numbers", "order", "records")
@@ -49,9 +50,10 @@ def _array(limit: int, numbers: Iterable[int]) -> array[int]:
 
 
 def _records_over(directory: dict[str, Node]) -> type[Records]:
-    """Return the class of the records that differ from one directory.
+    """Return a dict subclass whose lookups of missing names fall back to `directory`.
 
-    With one class per directory, a lookup runs no Python code and takes half the time.
+    Each directory has a separate class so that a lookup runs no Python code, which halves the
+    lookup time.
     """
 
     class DifferingRecords(Records):
@@ -68,7 +70,7 @@ _NEWEST_MAX: Final = 8
 
 
 def common_directory(members: dict[str, Node]) -> tuple[Directory, Records]:
-    """Return a directory sorted by name, and the table's records that differ from it.
+    """Return a directory sorted by name, and the records in `members` that differ from it.
 
     If another table has nearly the same members, its directory is reused.
     """
@@ -147,7 +149,9 @@ class OwnNames(list[str]):
 
 
 class SharedNames:
-    """An ordered list of names, mostly from a directory, stored in two or four bytes each.
+    """An ordered list of names that stores each name as a two-byte or four-byte index.
+
+    Most of the indexes refer to the names in a shared `Directory`.
 
     >>> directory = Directory(dict.fromkeys("abc"))
     >>> names = SharedNames(directory, "abcd")
@@ -207,5 +211,5 @@ class SharedNames:
 
     @property
     def is_worn(self) -> bool:
-        """Whether so many names are outside the directory that a plain list would be no larger."""
+        """Whether so many names are missing from the directory that sharing saves no memory."""
         return len(self._others) > 64 + len(self._numbers) // 4

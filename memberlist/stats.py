@@ -19,15 +19,15 @@ class Stats:
         probes: Probes started. `probes_failed` counts the probes that received no response at all.
         probes_late: Probes whose timeout was handled late, for example after this process was
             paused. These probes start no suspicion.
-        stream_pings_needed: Probes in which only the stream ping succeeded: UDP is broken on that
-            path.
+        stream_pings_needed: Probes in which only the TCP ping succeeded, which indicates that UDP
+            to or from the probed member is blocked.
         indirect_pings: Indirect ping requests that this member served.
         nacks_missed: Expected nacks that did not arrive in time.
         suspicions: Suspicions that this member started, after its own probe or a peer's message.
         suspicions_expired: Suspicion timers that expired. `suspicions_degraded` counts the timers
             that expired before all expected confirmations had arrived.
         refutations: The number of claims about this member that this member refuted.
-        push_pulls: Full state exchanges merged.
+        push_pulls: Push/pull exchanges in which this member merged the peer's state.
         broadcasts_sent: User broadcasts that reached the retransmit limit. `broadcasts_superseded`
             counts broadcasts replaced by a newer one with the same key, and `broadcasts_dropped`
             counts broadcasts that were cancelled or were still queued when this member left.

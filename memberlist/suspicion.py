@@ -17,8 +17,8 @@ def suspicion_timeout_min(mult: float, n: int, probe_interval: float) -> float:
     """Return the minimum time a suspected member has to refute.
 
     Args:
-        mult: The timeout in probe intervals for each factor of ten in cluster size (alpha in the
-            paper); > 0.
+        mult: The number of probe intervals that each tenfold increase in cluster size adds to the
+            timeout (alpha in the Lifeguard paper); > 0.
         n: The number of known members, including dead members that are not reaped yet; >= 0.
         probe_interval: The probe interval in seconds; > 0.
 
@@ -83,7 +83,7 @@ def confirmations_expected(mult: float, n: int) -> int:
 
 
 class Suspicion:
-    """One running suspicion against one member.
+    """The state of an active suspicion of one member.
 
     Attributes:
         since: When the suspicion began, in seconds.

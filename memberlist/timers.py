@@ -1,4 +1,4 @@
-"""One heap of deadlines, so that a state machine has a single aggregated timeout.
+"""A heap of all deadlines of a state machine; the earliest is the result of `next_timeout`.
 
 This module handles cancellation and the order of equal deadlines. Equal deadlines fire in the order
 in which they were armed, so that the same inputs give the same outputs.

@@ -83,7 +83,7 @@ class Sockets:
 
 @define(eq=False)
 class _Parts:
-    """The chunks of one request or response that have arrived, and their cost in bytes."""
+    """The received chunks of one request or response, and the memory that they use."""
 
     count: int = 0
     chunks: dict[int, bytes] = field(factory=dict)
@@ -161,7 +161,7 @@ class Messages:
         return True
 
     def send(self, stream: int, data: bytes, *, eof: bool) -> None:  # noqa: ARG002
-        """Send `data` as a request on an outbound stream; otherwise buffer `data` as a response."""
+        """Send `data` as the request if `stream` is outbound, or buffer it as a response."""
         request = self._requests.get(stream)
         if request is None:
             self._response.append(data)

@@ -236,7 +236,7 @@ class Answers:
         pending[number] = _Pending(query, deadline)
 
     def number_of(self, query: QueryReceived) -> int:
-        """Return the number of a query, after checking that this member received the query.
+        """Return the local number of `query`, a `QueryReceived` event that this member emitted.
 
         Raises:
             UnknownQuery: The number belongs to a different query at this member.
@@ -309,7 +309,8 @@ class Answers:
         """Choose the members that relay a response.
 
         Deviation: the originator is chosen only if there is no other member. Serf may choose the
-        originator like any other member, so that the response takes the same path twice.
+        originator like any other member, and the relayed copy then takes the same path as the
+        direct response.
         """
         own, asker = self._core.name, query.source
 
@@ -366,7 +367,10 @@ class Answers:
         return (name, 0) if name else None
 
     def _find(self, name: str, address: Address) -> Entry | None:
-        """Return the named member at an address; without a name, any member at the address."""
+        """Return the entry of the member at `address`, or None if there is no such member.
+
+        If `name` is not empty, the member must also have that name.
+        """
         entry = self._roster.get(name) if name else self._roster.at(address)
         return entry if entry is not None and entry.member.address == address else None
 

@@ -1,6 +1,6 @@
 """Argument checks, which reject an invalid call before any state changes.
 
-A check that returns a value returns the normalised form to store.
+Some checks return the normalised argument, which the caller should store instead of the original.
 """
 
 from __future__ import annotations
@@ -54,7 +54,10 @@ def check_name(name: str) -> str:
 
 
 def check_keys(keys: object) -> None:
-    """Reject `keys` unless it is None or a function; a list could not reflect key changes."""
+    """Reject `keys` unless it is None or a function.
+
+    A function is required so that the state machine always reads the current keys.
+    """
     if keys is not None and not callable(keys):
         raise TypeError(f"keys must be a function that returns them, not {type(keys).__name__}")
 
@@ -89,7 +92,7 @@ def check_relay_factor(relay_factor: int) -> None:
 
 
 def check_time(now: float) -> float:
-    """Validate and return a time; it must be small enough for millisecond precision."""
+    """Return `now`, which must be small enough for a float to resolve milliseconds."""
     if type(now) is not float and not isinstance(now, (int, float)):
         raise TypeError(f"now must be a number of seconds, not {type(now).__name__}")
     if not -TIME_MAX <= now <= TIME_MAX:

@@ -36,8 +36,8 @@ class Backlog:
 
     Attributes:
         queued: The Lamport time of each queued broadcast, by broadcast number, oldest first.
-        expired: The numbers of queued broadcasts whose Lamport time is now too old for any member
-            to accept.
+        expired: The numbers of the queued broadcasts that every member would now reject, because
+            their Lamport time is too old.
     """
 
     __slots__ = ("_slots", "_window", "expired", "queued")
@@ -63,11 +63,17 @@ class Backlog:
             slot.settled_at = settled_at
 
     def seen(self, ltime: int, settled_at: float) -> None:
-        """Record that a peer still gossips a message of `ltime`, in flight until `settled_at`."""
+        """Record that a peer is still gossiping a message with Lamport time `ltime`.
+
+        The message is considered to be in flight until `settled_at`.
+        """
         self._slot(ltime).settled_at = settled_at
 
     def has_room(self, ltime: int, now: float) -> bool:
-        """Return whether a new message at `ltime` keeps all in-flight messages in the window."""
+        """Return whether a new message with Lamport time `ltime` may be sent.
+
+        The result is False if the new message would push an in-flight message out of the window.
+        """
         slot = self._slots.get(ltime % self._window)
         if slot is None or slot.ltime != ltime - self._window:
             return True

@@ -21,7 +21,8 @@ from serfevents.wire.messages import UserEvent
 class Window:
     """Calls `flush` when the coalescing window closes.
 
-    The timer is rescheduled lazily; each arrival only records its time.
+    A new change or event does not reschedule the timer; only its arrival time is recorded. The
+    deadline is recomputed when the timer fires.
     """
 
     __slots__ = ("_closes", "_core", "_flush", "_last", "_period", "_quiescent", "_timer")
@@ -37,7 +38,7 @@ class Window:
         self._closes = self._last = 0.0
 
     def extend(self) -> None:
-        """Record an arrival; open the window if it is closed."""
+        """Record that a change or an event arrived, and open the window if it is closed."""
         now = self._core.now
         self._last = now
         if self._timer is None:
@@ -62,7 +63,11 @@ class Window:
 
 
 class MemberChanges:
-    """Keeps each member's newest change; drops a repeated change unless it is an update."""
+    """Coalesces member changes by keeping only the newest change of each member.
+
+    A change of the same kind as the member's last reported change is dropped, unless the kind is
+    `Change.UPDATE`.
+    """
 
     __slots__ = ("_gathered", "_reported")
 

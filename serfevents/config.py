@@ -1,4 +1,4 @@
-"""Every setting of a member's events layer, with its unit, default and origin.
+"""The settings of a member's events layer, with their units, defaults and sources.
 
 Validation happens on construction, so every `Config` is valid.
 
@@ -60,19 +60,20 @@ class Config:
             sent. Below version 4, there are no queries.
         gossip_interval: The gossip interval of the membership layer; query timeouts are multiples
             of this interval.
-        event_buffer: The number of most recent Lamport times whose user events are buffered, for
-            duplicate detection and replay. A peer with a larger buffer may replay events that this
-            member has already evicted.
+        event_buffer: The size of the user event buffer, in Lamport times. The events of this many
+            recent Lamport times are stored for duplicate detection and replay. A peer with a larger
+            buffer may replay events that this member has already evicted.
         event_buffer_size_max: Maximum total size of the buffered events; the oldest events are
             evicted first.
-        query_buffer: The number of most recent Lamport times whose queries are remembered, for
-            duplicate detection.
+        query_buffer: The size of the query buffer, in Lamport times. The queries of this many
+            recent Lamport times are remembered for duplicate detection.
         query_ids_max: Maximum total number of queries remembered for duplicate detection.
         user_event_size_limit: Maximum size of this member's user events. The limit applies to the
             name plus the payload, and also to the encoded message.
         query_size_limit: Maximum encoded size of this member's queries.
         query_response_size_limit: Maximum encoded size of the responses that this member sends. For
-            the responses that it relays, the limit is this value or 2048, whichever is larger.
+            other members' responses that this member relays, the limit is this value or 2048 bytes,
+            whichever is larger.
         query_timeout_mult: Default timeout of a query: `query_timeout_mult` x `gossip_interval` x
             ceil(log10(n + 1)).
         open_queries_max: Maximum number of this member's queries that await responses.
@@ -106,15 +107,16 @@ class Config:
         coalesced_max: Maximum number of members, or of user events, in one coalescing window. At
             the limit, the window closes early.
         name_conflict_vote: Whether a conflict over this member's name is resolved by a vote.
-        remember_interval: Interval at which Lamport clocks that have advanced are emitted for the
-            snapshot.
+        remember_interval: Interval at which the Lamport clocks are saved to the snapshot. A
+            `Remember` effect is emitted only for a clock that has advanced.
         snapshot: Whether to emit `Remember` effects, which carry the records for the snapshot file.
-        state_size_max: Maximum size of a push/pull state that is merged.
+        state_size_max: Maximum size of a peer's push/pull state; a larger state is rejected.
         ltime_jump_max: Maximum amount by which a received Lamport time may exceed the local clock.
             A message with a larger time is rejected, because a few such jumps would advance every
             member's clock to its 64-bit maximum.
         recent_payloads_max: Number of recent payloads kept to detect duplicates without decoding.
-        counted_names_max: Maximum number of event and query names with their own counter.
+        counted_names_max: Maximum number of distinct event names, and of distinct query names, that
+            `Stats` counts individually.
     """
 
     protocol_version: int = field(

@@ -1,7 +1,8 @@
 """Reports name conflicts, and resolves a conflict over the local name with a vote.
 
-This module owns both sides of the vote. Each other member responds with the address that it has
-recorded for the name. This member keeps the name if a majority reports this member's address.
+This module owns both sides of the vote. In the vote, every other member responds with the address
+that it has recorded for the name. This member keeps the name if a majority reports this member's
+address.
 
 Deviation: if no member responds, this member keeps its name. In Serf, a member that gets no
 responses loses the vote, so a partition can shut down both conflicting members.
@@ -54,7 +55,7 @@ class NameConflicts(Collector):
         answers.internal[CONFLICT] = self._answer
 
     def seen(self, name: str, other: Address) -> None:
-        """Report that a member at another address uses a known name."""
+        """Report that the known name `name` was also announced from the address `other`."""
         entry = self._roster.get(name)
         if entry is None or entry.member.address == other:
             return
@@ -102,7 +103,7 @@ class NameConflicts(Collector):
             self._lost()
 
     def _answer(self, number: int, query: Query) -> None:
-        """Respond with the known address of a disputed name, unless it is the local name."""
+        """Respond with the recorded address of a disputed name, unless it is this member's name."""
         name = query.payload.decode("utf-8", "surrogateescape")
         if name == self._core.name:
             return

@@ -48,9 +48,9 @@ class Core:
         backlogs: One `Backlog` for the user events in flight, and one for the queries in flight.
         own_broadcasts: The numbers of the unfinished event and query broadcasts that originate at
             this member.
-        finished_queries: The numbers of the unfinished query broadcasts for which this member
-            expects no response. These are its own finished queries, and the queries that it
-            forwards.
+        finished_queries: The numbers of the queued query broadcasts for which this member expects
+            no response. These broadcasts carry either a finished query of this member, or another
+            member's query that this member forwards.
     """
 
     __slots__ = (
@@ -154,7 +154,8 @@ class Core:
         """Check that a new event or query would not displace a message that is in flight.
 
         Raises:
-            QueueFull: The new message would make an undelivered message too old.
+            QueueFull: The new message would advance the Lamport clock so far that receivers would
+                reject an in-flight message as too old.
         """
         is_event = kind is Kind.EVENT
         clock = self.event_clock if is_event else self.query_clock
@@ -230,7 +231,7 @@ class Core:
     # --- Lamport clocks ----------------------------------------------------------------------
 
     def witness(self, clock: LamportClock, ltime: int, source: Source) -> bool:
-        """Advance a clock past a peer's time; return False if that time is too far ahead."""
+        """Advance `clock` past `ltime`; return False if the jump exceeds `ltime_jump_max`."""
         if ltime < clock.time:
             return True
         if ltime - clock.time > self.config.ltime_jump_max:
@@ -241,7 +242,7 @@ class Core:
         return True
 
     def clock_moved(self) -> None:
-        """Arm the timer that persists the clocks; they are not persisted on every change."""
+        """Arm the timer that persists the Lamport clocks periodically, not on every change."""
         if self._remember_timer is None and self.config.snapshot:
             at = self.now + self.config.remember_interval
             self._remember_timer = self.timers.arm(at, self._remember_clocks)

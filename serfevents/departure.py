@@ -1,7 +1,7 @@
 """The steps of a graceful leave.
 
 1. Gossip the leave intent, for at most `broadcast_timeout`.
-2. Finish sending the events and queries that this member has accepted.
+2. Finish gossiping the events and queries that the local application has already submitted.
 3. Leave the membership layer.
 4. Wait `leave_propagate_delay` for the leave to propagate.
 
@@ -62,7 +62,7 @@ class Departure:
 
     @property
     def accepts_events(self) -> bool:
-        """Whether a new event would still be sent before this member has left."""
+        """Whether a new user event can still be gossiped before the leave completes."""
         return self._step in (_Step.STAYING, _Step.INTENT)
 
     def begin(self) -> None:

@@ -1,7 +1,8 @@
 """Query filters, by member name and by tag expression. A member must match all filters.
 
-This module owns the matching, and a cache of compiled filters. The cache is bounded and keyed by
-the filters' bytes, so it does not affect any result. The module is independent of queries.
+This module owns the matching, and a cache of compiled filters. The cache is bounded. It does not
+affect any result, because its keys are the complete encoded filters. The module is independent of
+queries.
 
 Source: serf/query.go shouldProcessQuery.
 """
@@ -102,7 +103,7 @@ def _check_size(sizes: Iterable[int]) -> None:
 
 
 def _compile_anew(blob: bytes) -> tuple[_Filter, int]:
-    """Return one filter as a function, and the size of its expression."""
+    """Compile one encoded filter; return its match function and its number of instructions."""
     decoded = decode_filter(blob)
     if isinstance(decoded, NodeFilter):
         names = frozenset(decoded.names)

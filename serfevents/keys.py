@@ -48,7 +48,7 @@ class Keys:
 
     Args:
         core: Clock, counters and outputs.
-        answers: Receives the queries.
+        answers: The component that receives key queries and sends the responses.
         supply: Returns the keyring, primary key first; None if there is no encryption.
     """
 
@@ -107,7 +107,7 @@ class Keys:
         self._respond(number, self._trim(query, texts))
 
     def _trim(self, query: Query, keys: tuple[str, ...]) -> KeyResponse:
-        """Return a response with as many keys as fit, and a message if it is truncated."""
+        """Return a response with as many keys as fit; its message reports any omitted keys."""
         limit = self._core.config.query_response_size_limit
         response = KeyResponse(result=True, keys=keys, primary_key=keys[0])
         count = min(limit // ENCODED_KEY_SIZE_MIN + 1, len(keys))

@@ -10,8 +10,8 @@ Deviations from Serf:
 - if a join intent and a leave intent have the same Lamport time, the join wins regardless of
   arrival order, so that all members converge (`roster.Entry.evidence`);
 - pruning a member that is leaving arms a timer, whereas Serf sleeps with its lock held;
-- if a peer's state has a newer intent about this member than this member's own, this member
-  broadcasts a new join intent.
+- if a peer's push/pull state records a later Lamport time for this member than this member's latest
+  intent, this member broadcasts a new join intent.
 
 Source: serf/serf.go handleNodeJoin, handleNodeLeave, handleNodeJoinIntent, handleNodeLeaveIntent,
 handlePrune, reap, reconnect; serf/delegate.go MergeRemoteState.
@@ -56,7 +56,7 @@ class _EarlyIntent:
 
 
 class Membership:
-    """Maintains the roster."""
+    """Updates the member table from memberlist's events and from join and leave intents."""
 
     def __init__(
         self,
@@ -98,7 +98,7 @@ class Membership:
     # --- memberlist's reports ----------------------------------------------------------------
 
     def joined(self, name: str, address: Address, meta: bytes, versions: bytes) -> None:
-        """Handle a member that was unknown, failed or left, and is now alive."""
+        """Handle a member that became alive after being unknown, failing or leaving."""
         core, roster = self._core, self._roster
         entry = roster.get(name)
         if entry is None:
@@ -123,7 +123,7 @@ class Membership:
         self._changed(Change.JOIN, entry.member)
 
     def _returned(self, entry: Entry) -> None:
-        """Mark a known member as alive again, regardless of its intents."""
+        """Mark a known member as alive again, even if its latest intent is a leave."""
         core = self._core
         if entry.status is FAILED and core.now - entry.gone_at < core.config.flap_timeout:
             core.stats.member_flap += 1
@@ -217,7 +217,10 @@ class Membership:
         return news
 
     def _apply_join(self, intent: JoinIntent, evidence: int = JOIN) -> bool:
-        """Apply a join intent, or one implied by a peer's state; return whether it was new."""
+        """Apply a join intent that was gossiped or derived from a peer's push/pull state.
+
+        Return whether the intent was new.
+        """
         entry = self._roster.get(intent.node)
         if entry is None:
             return self._store_early(intent.node, intent.ltime, evidence)
@@ -278,7 +281,10 @@ class Membership:
         return True
 
     def _prune(self, entry: Entry) -> None:
-        """Remove a member that left; if it is still leaving, wait for the leave to propagate."""
+        """Remove a member that has left.
+
+        If the member is still leaving, arm a timer that removes it after the leave has propagated.
+        """
         if entry.status is LEFT:
             self._forget(entry)
         elif entry.prune_timer is None:
@@ -375,7 +381,10 @@ class Membership:
                 return
 
     def _merge_here(self, name: str, ltime: int, evidence: int, source: Source) -> bool:
-        """Apply a peer's claim that a member is present; return whether its time is plausible."""
+        """Apply a peer's claim that the member `name` has not left.
+
+        Return False, and apply nothing, if `ltime` is too far ahead of the local Lamport clock.
+        """
         core = self._core
         if not self._is_plausible(name, ltime, source):
             return False
@@ -389,7 +398,7 @@ class Membership:
         return True
 
     def _merge_left(self, name: str, ltime: int, source: Source) -> bool:
-        """Apply another member's claim that a member left; return whether it is plausible.
+        """Apply a peer's claim that `name` left; return False if `ltime` is too far ahead.
 
         The leave is applied with the Lamport time `ltime` + 1, because `ltime` may equal the time
         of the known join intent, which would take precedence.
@@ -411,7 +420,7 @@ class Membership:
     # --- periodic work -----------------------------------------------------------------------
 
     def _reap(self, _: object) -> None:
-        """Remove failed and left members after their timeouts, and expired buffered intents."""
+        """Remove the departed members and the stored intents whose timeouts have expired."""
         core, roster = self._core, self._roster
         config = core.config
         core.timers.arm(core.now + config.reap_interval, self._reap)
@@ -435,7 +444,7 @@ class Membership:
             self._early.popitem(last=False)
 
     def _reconnect(self, _: object) -> None:
-        """Emit `Reconnect` for a random failed member, in some of the calls.
+        """With a certain probability, emit `Reconnect` for a random failed member.
 
         The probability is the number of failed members divided by the number of active members.
         """

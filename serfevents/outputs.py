@@ -1,7 +1,7 @@
 """The outputs of a `SerfEvents`: effects for the driver, events for the application.
 
-Effects have imperative names, and may fail. Events have past-tense names. Effects and events share
-one queue, in the order in which they occurred.
+Effects have imperative names, and the protocol tolerates an effect that fails. Events have
+past-tense names. Effects and events share one queue, in the order in which they occurred.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from serfevents.records import Address, Record
 
 
 class Kind(Enum):
-    """The kind of a broadcast; Serf has one queue for each kind and drains them in this order."""
+    """The kind of a broadcast; Serf has one queue per kind, drained in the order listed here."""
 
     INTENT = "intent"
     QUERY = "query"
@@ -103,7 +103,7 @@ class ChangeKeyring:
 
 @frozen
 class Reconnect:
-    """Try to reach a failed member with memberlist's `look_for`; do not report the result."""
+    """Call memberlist's `look_for` for a failed member; the driver need not report the result."""
 
     name: str
     address: Address
@@ -172,7 +172,8 @@ class NameConflictSeen:
 
     Attributes:
         name: The disputed name.
-        address: The known address of the name; the local address if it is this member's name.
+        address: The address that this member has recorded for `name`. If `name` is this member's
+            name, the value is this member's address.
         other: The address of the other member.
         voting: Whether a vote has started, which happens only for this member's own name.
     """
@@ -282,7 +283,8 @@ class QueryFinished:
 
     Attributes:
         query: The number that `query` returned.
-        expected: The number of members that the query addressed, minus those that failed or left.
+        expected: The number of members that the query selected, excluding members that failed or
+            left while the query was open.
         acks: The number of members that acknowledged the query.
         responses: The number of members that responded.
         complete: Whether all expected members responded.

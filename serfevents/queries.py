@@ -49,7 +49,7 @@ _QUERY: Final = Kind.QUERY
 
 
 class _NoFilter(tuple[str, ...]):
-    """An empty tuple that can be distinguished from an empty tuple passed by the caller."""
+    """A sentinel empty tuple that means "no filter", unlike an empty tuple from the caller."""
 
     __slots__ = ()
 
@@ -325,7 +325,10 @@ class Queries:
         return True
 
     def _has_room(self, opened: _Open, name: str, source: Source) -> bool:
-        """Return whether to accept a response from `name`; see `_UNEXPECTED_MAX` for the limit."""
+        """Return whether to accept a response from the member `name`.
+
+        A query accepts responses from at most `_UNEXPECTED_MAX` members that it did not expect.
+        """
         if name in opened.expected or name in opened.acks or name in opened.responses:
             return True
         if not opened.room:

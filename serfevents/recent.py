@@ -13,7 +13,7 @@ PAYLOAD_SIZE_MAX: Final = 2048
 
 
 class RecentPayloads:
-    """Remembers between `limit` / 2 and `limit` of the newest payloads."""
+    """Remembers the newest payloads: at most `limit`, and `limit` / 2 just after an eviction."""
 
     __slots__ = ("_generation", "_older", "_younger")
 

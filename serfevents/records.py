@@ -56,7 +56,10 @@ class QueryClock:
 
 @frozen
 class Leave:
-    """A graceful leave (`leave`); it voids earlier records unless `rejoin_after_leave` is set."""
+    """This member left gracefully (`leave`).
+
+    When the snapshot is read, all earlier records are discarded unless `rejoin_after_leave` is set.
+    """
 
 
 @frozen

@@ -34,7 +34,7 @@ JOIN_AND_LEAVE: Final = JOIN | LEAVE
 def make_member(
     name: str, address: Address, meta: bytes, status: Status, versions: bytes
 ) -> Member:
-    """Return a record; equal arguments return the same object, which simulated members share."""
+    """Return a cached `Member` record, so that members in one process share equal records."""
     return Member(name, address, decode_tags(meta), status, versions)
 
 
@@ -46,7 +46,8 @@ class Entry:
         meta: The member's encoded tags.
         status_ltime: Lamport time of the newest intent about the member.
         evidence: Bit flags for the intents known at `status_ltime`: `JOIN`, `LEAVE` or both.
-            `HEARSAY` (0) means that the time is known only from a peer's state.
+            `HEARSAY` (0) means that no intent was received, and `status_ltime` came from a peer's
+            push/pull state.
         gone_at: When the member failed or left, in seconds on the caller's clock.
         index: The entry's index in the list used for random sampling.
         prune_timer: Armed while the member's pruning is pending.
@@ -157,7 +158,7 @@ class Roster:
             del self._by_address[member.address]
 
     def sample(self, count: int, rng: Random, fits: Callable[[Entry], bool]) -> list[Entry]:
-        """Return up to `count` random eligible members. O(count) if most members are eligible."""
+        """Return up to `count` random members that `fits` accepts; O(count) if it accepts most."""
         order = self._order
         chosen: dict[str, Entry] = {}
         for _ in range(_TRIES * count):

@@ -2,12 +2,12 @@
 
 The stages are: install the new key, make it the primary key, and remove the old keys. Each stage is
 followed by a verification. The new key is used only once every member has it, and an old key is
-removed only once no member encrypts with it. A failed member may recover and would be locked out,
-so the rotation stops while any member is listed as failed. A stopped rotation reports its progress,
-and any member can run the rotation again.
+removed only once no member encrypts with it. A failed member that recovers later would lack the new
+key, so the rotation stops if any member is listed as failed. A stopped rotation reports its
+progress, and any member can run the rotation again.
 
-Source: the procedure of Serf's and Consul's manuals (install, use, remove), with the checks that
-they leave to the operator.
+Source: the procedure of Serf's and Consul's manuals (install, use, remove), plus the verification
+steps that those manuals leave to the operator.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ class KeyRotation:
             self._stop(rotation, str(error), None)
 
     def _absentees(self, rotation: Rotation, result: KeysAnswered) -> str:
-        """Return a reason if the next stage could lock out a member that did not respond."""
+        """Return why the next stage could lock out a member that did not respond, or ""."""
         if rotation.stage not in (Stage.VERIFY_INSTALLED, Stage.VERIFY_USED):
             return ""
         if failed := sorted(self._roster.failed):
@@ -184,7 +184,7 @@ _NEXT: Final = {
 
 
 def check_rotation(rotation: bytes | Rotation) -> Rotation:
-    """Return a rotation to begin or to resume.
+    """Validate a new key or a stopped rotation, and return it as a `Rotation`.
 
     Raises:
         TypeError: `rotation` is neither a key nor a `Rotation`.

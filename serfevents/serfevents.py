@@ -97,10 +97,11 @@ class SerfEvents:
             None if members are addressed by name; every address is then `(name, 0)`.
         config: The member's configuration.
         rng: The only source of randomness: `Random()` in production, a seeded generator in tests.
-            One number from `rng`, together with the name, seeds the member's own generator, so
-            members may have equal seeds.
+            The member seeds a private generator from its name and one number from `rng`. Members
+            whose `rng` has the same seed therefore still make different random choices.
         now: The current time.
-        tags: This member's tags. Pass their encoding, the `meta` property, to memberlist.
+        tags: This member's tags. The `meta` property holds the encoded tags; pass that value to
+            memberlist as the metadata.
         versions: Six bytes: memberlist's minimum, maximum and current protocol version, then the
             same three for Serf.
         keys: Returns the keyring, primary key first; None if there is no encryption. The function
@@ -286,8 +287,9 @@ class SerfEvents:
         """The numbers of the queued broadcasts that the caller should cancel.
 
         Call `broadcast_finished` for each cancelled broadcast. A broadcast is obsolete if it is too
-        old for any member to accept. While this member has no peers, finished queries are obsolete
-        too, and so are all but the newest `EVENTS_KEPT_ALONE` events unless a join is in progress.
+        old for any member to accept. While this member has no peers, the broadcasts of finished
+        queries are obsolete too. If it has no peers and no join is in progress, all event
+        broadcasts except the newest `EVENTS_KEPT_ALONE` are also obsolete.
         """
         core = self._core
         events, queries = core.backlogs[Kind.EVENT], core.backlogs[Kind.QUERY]
@@ -458,7 +460,7 @@ class SerfEvents:
             self._membership.announce()
 
     def membership_left(self, now: float) -> None:
-        """Report that memberlist's `leave` is complete, as `LeaveMembership` requested."""
+        """Report that the memberlist `leave` that `LeaveMembership` requested is complete."""
         if self._enter(now):
             self._departure.membership_left()
 
@@ -555,8 +557,9 @@ class SerfEvents:
         """Respond to a query, once.
 
         Args:
-            query: The `QueryReceived` event, or its number `event.query`. Only with the event can
-                this method detect that the query was received by another member.
+            query: The `QueryReceived` event, or its number `event.query`. If you pass the event,
+                this method can detect an event that belongs to another member's state machine. It
+                cannot detect that mistake from the number alone.
             payload: The response.
             now: The current time.
 
@@ -751,7 +754,7 @@ class SerfEvents:
 
 
 def _after(ltime: int) -> int:
-    """Return the first Lamport time not seen before a restart; 0 if no time was seen."""
+    """Return the Lamport time after the recovered time `ltime`, or 0 if `ltime` is 0."""
     return ltime + 1 if ltime else 0
 
 

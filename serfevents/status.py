@@ -1,4 +1,4 @@
-"""The statuses of a member, in a separate module that is fast to import.
+"""The `Status` enum, which has a separate module so that it can be imported quickly.
 
 Source: serf/serf.go MemberStatus.
 """

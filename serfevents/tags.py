@@ -1,7 +1,8 @@
 """Encoding and decoding of a member's tags in memberlist's metadata.
 
-This module owns both encodings: a map since protocol version 3, and only the value of the `role`
-tag in earlier versions. The module is independent of members.
+This module implements two encodings. From protocol version 3 on, the metadata is a map of all tags.
+In earlier versions, the metadata is only the value of the `role` tag. The module is independent of
+members.
 
 Source: serf/serf.go encodeTags, decodeTags.
 """

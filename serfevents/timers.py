@@ -1,4 +1,4 @@
-"""One heap of deadlines, so that a state machine has a single aggregated timeout.
+"""A heap of all deadlines of a state machine; the earliest is the result of `next_timeout`.
 
 This module handles cancellation and the order of equal deadlines. Equal deadlines fire in the order
 in which they were armed, so that the same inputs give the same outputs.
@@ -32,7 +32,7 @@ class Timers:
     def arm(self, at: float, action: Callable[[Any], None], argument: object = None) -> Timer:
         """Schedule `action` and `argument` at time `at`; return a handle for `cancel`.
 
-        `pop_due` returns the pair once the time has come.
+        `pop_due` returns the action and its argument at or after time `at`.
         """
         self._count += 1
         timer: Timer = [at, self._count, action, argument]

@@ -1,7 +1,7 @@
 """User events: delivered once to every member, mostly in the order of their Lamport times.
 
-This module owns the buffer that detects duplicates and is sent to new members, and the rules that
-decide which events are too old. It is independent of members.
+This module owns the event buffer, which is used to detect duplicates and to replay events to new
+members. The module also decides which events are too old to accept. It is independent of members.
 
 Source: serf/serf.go UserEvent, handleUserEvent.
 """
@@ -113,7 +113,8 @@ class EventBuffer:
     def _make_room(self, cost: int, ltime: int) -> bool:
         """Evict the oldest events before `ltime`; return whether `cost` more bytes fit now.
 
-        Eviction continues until `cost` bytes, and at least an eighth of the buffer, are free.
+        Eviction continues until the free space is at least `cost` bytes and at least an eighth of
+        the buffer.
         """
         goal = self.size_max - max(cost, self.size_max // 8)
         oldest = sorted((slot.ltime, index) for index, slot in self._slots.items())
@@ -144,7 +145,8 @@ class UserEvents:
     """Fires user events, and processes other members' events.
 
     Attributes:
-        buffer: Detects duplicates, and is replayed to new members.
+        buffer: The recent events, which are used to detect duplicates and are replayed to new
+            members.
     """
 
     __slots__ = ("_coalesced", "_core", "_newest", "_window", "buffer")
@@ -228,7 +230,7 @@ class UserEvents:
                 core.stats.reject(outcome)
 
     def ignore_before(self, ltime: int) -> None:
-        """Ignore all events before a Lamport time as too old."""
+        """Treat all events with a Lamport time below `ltime` as too old."""
         self.buffer.ltime_min = max(self.buffer.ltime_min, ltime)
 
     def flush(self) -> None:

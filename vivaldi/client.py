@@ -36,8 +36,8 @@ class Client:
 
     Args:
         config: Profile and parameters.
-        rng: Chooses the direction in which nodes at the same position move apart. Give each client
-            a separate generator.
+        rng: The random generator that chooses a direction to move in when this node and a peer have
+            the same position. Give each client a separate generator.
 
     >>> client = Client(Config(dimensions=2), rng=Random(7))
     >>> peer = Coordinate((0.03, 0.04), error=0.2, height=0.001)

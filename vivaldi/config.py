@@ -11,7 +11,7 @@ from vivaldi.coordinate import DIMENSIONS_MAX
 
 
 class Profile(Enum):
-    """Which update rule moves the coordinate."""
+    """The choice of update rule: the default rule or Serf's rule."""
 
     STEADY = "steady"
     SERF = "serf"
@@ -42,8 +42,8 @@ class Config:
         filter_percentile: The percentile of a peer's stored round trip times that is used as the
             sample; 0 <= percentile < 1. Serf: 0.5.
         rtt_max: The maximum round trip time in seconds, from a millisecond to a million seconds.
-            Longer round trips are rejected, and so are larger heights and adjustments from peers.
-            Serf: 10.
+            Longer round trips are rejected. The default profile also rejects a peer's coordinate
+            whose height or adjustment exceeds this value. Serf: 10.
         peers_max: The maximum number of peers whose round trip times are stored; 1 to 2**30. Serf:
             no bound.
         space: The name of the space, such as "lan" or "wan". Coordinates of other spaces are
@@ -51,11 +51,12 @@ class Config:
         clock_resolution: The resolution of the clock that measures round trips, in seconds; from a
             nanosecond to rtt_max. Shorter round trips are rounded up to this value. Default profile
             only.
-        averaging: The minimum fraction of the way that `Client.coordinate` moves towards
-            `Client.working` in each update; 0 < averaging <= 1. Default profile only.
-        centring: Fraction of the peer's position that each update subtracts from the local
-            position, which keeps the centroid of all nodes at the origin; 0 <= centring < 0.05. The
-            effective value is at most a twentieth of `position_step`. Default profile only.
+        averaging: Each update moves `Client.coordinate` towards `Client.working` by at least this
+            fraction of the distance between them; 0 < averaging <= 1. Default profile only.
+        centring: Each update subtracts up to this fraction of the peer's position from the local
+            position; 0 <= centring < 0.05. The subtraction keeps the centroid of all nodes at the
+            origin. The effective value is at most a twentieth of `position_step`. Default profile
+            only.
         adjustment_window: Number of residuals averaged for the adjustment term; 0 to 1024, and 0
             means no adjustment. Serf profile only. Serf: 20.
         gravity_rho: Each update pulls the coordinate towards the origin by (distance from the

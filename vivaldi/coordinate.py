@@ -175,7 +175,7 @@ class Coordinate:
 
     @classmethod
     def decode(cls, payload: bytes, *, space: str = "") -> Coordinate:
-        """Return the coordinate in the payload of a ping's acknowledgement.
+        """Decode a coordinate from the payload of a ping's acknowledgement.
 
         As in Serf, missing fields are zero, and unknown fields and trailing bytes are ignored.
         `Client.update` checks whether the coordinate is plausible.
@@ -216,7 +216,7 @@ class Coordinate:
 
     @classmethod
     def from_json(cls, fields: object, *, space: str = "") -> Coordinate:
-        """Return the coordinate in a parsed JSON object with Serf's field names.
+        """Create a coordinate from a parsed JSON object that has Serf's field names.
 
         Raises:
             DecodeError: `fields` is not a mapping, or a field is not numeric.

@@ -37,7 +37,7 @@ _GROUPING: Final = "' \u00a0\u2009\u202f\u2019"
 
 
 def _numbers(decimal: str, other: str) -> re.Pattern[str]:
-    """Return the regex for numbers with the decimal sign `decimal`; `other` groups thousands."""
+    """Return a regex for numbers with decimal sign `decimal` and thousands separator `other`."""
     grouped = f"[1-9][0-9]{{0,2}}(?:[{other}{_GROUPING}][0-9]{{3}})+"
     digits = f"(?:{grouped}|[0-9]+)"
     return re.compile(
@@ -119,7 +119,10 @@ def _read_filled(lines: Sequence[tuple[int, str]]) -> tuple[list[_Row], tuple[st
 
 
 def _read_marked(lines: Sequence[tuple[int, str]]) -> tuple[list[_Row], tuple[str, ...]]:
-    """Try each separator and decimal sign; return the rows and names if the results agree."""
+    """Parse the table with each possible separator and decimal sign; return its rows and names.
+
+    Raise `ValueError` if no attempt succeeds, or if two successful attempts give different rows.
+    """
     found: list[tuple[list[_Row], tuple[str, ...]]] = []
     faults: list[ValueError] = []
     for separator, decimal in product(_separators(lines), ".,"):

@@ -59,7 +59,7 @@ class Memory:
 
     @classmethod
     def from_json(cls, fields: object) -> Memory:
-        """Return the state in a mapping that `to_json` returned.
+        """Create a `Memory` from a mapping that `to_json` returned.
 
         Raises:
             DecodeError: `fields` is not such a mapping, or has a newer format version. This method
@@ -93,7 +93,10 @@ def _round_trips(pair: object) -> tuple[str, tuple[float, ...]]:
 
 
 def aged(memory: Memory, *, age: float, error_max: float) -> Memory:
-    """Return `memory` as it should be restored after `age` seconds.
+    """Return a copy of `memory` that is adjusted for having been saved `age` seconds ago.
+
+    The copy's error estimate is at least `ERROR_RESTORED_MIN`, and grows with `age` up to
+    `error_max`. The round trip times are dropped if `age` exceeds `ROUND_TRIPS_AGE_MAX`.
 
     Args:
         memory: The exported state.

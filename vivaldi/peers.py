@@ -175,7 +175,10 @@ class Peers:
 
 
 def _check_name(peer: str) -> str:
-    """Reject a member object passed instead of a name; it would be treated as an unknown peer."""
+    """Reject a member object that was passed as `peer` instead of the member's name.
+
+    Without this check, such an object would silently be treated as an unknown peer.
+    """
     if not isinstance(peer, str) and hasattr(peer, "name"):
         raise TypeError(f"a peer is identified by its name, not by a {type(peer).__name__}")
     return peer

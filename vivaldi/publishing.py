@@ -21,15 +21,17 @@ class Publisher:
     """Decides for one node which of its coordinates to publish.
 
     The first coordinate is always published, and so is a coordinate of a different space. Other
-    coordinates are published in two cases. In the first case, the combined movement of vector,
-    height and adjustment exceeds both `distance_min` and `share` times the last published
-    coordinate's norm. The norm approximates the typical distance to other nodes, because the
-    default profile keeps the centroid at the origin. In the second case, the error has changed by
-    more than 0.05 plus half of the published error.
+    coordinates are published in two cases. In the first case, the coordinate has moved by more than
+    `distance_min`, and also by more than `share` times the norm of the last published coordinate.
+    The movement is the sum of the changes in vector, height and adjustment. The norm approximates
+    the typical distance to other nodes, because the default profile keeps the centroid at the
+    origin. In the second case, the error has changed by more than 0.05 plus half of the published
+    error.
 
     Args:
-        share: The movement threshold as a fraction of the norm; > 0. Unpublished movement adds at
-            most this fraction to the error of other nodes' estimates.
+        share: The movement threshold as a fraction of the norm; > 0. Movement below the threshold
+            is not published, and adds at most this fraction to the error of estimates that use the
+            published coordinate.
         distance_min: The minimum movement in seconds; >= 0. Consul's maintainers suggested 50
             microseconds.
 

@@ -202,7 +202,7 @@ class SerfRule:
 
 
 def estimated(own: Coordinate, other: Coordinate) -> float:
-    """Return the distance of two coordinates, rounded as a Go duration.
+    """Return the distance between two coordinates, truncated to nanoseconds as in Go.
 
     Source: serf/coordinate DistanceTo.
     """
@@ -218,8 +218,8 @@ def apply_force(
 
     Args:
         own: The coordinate to move.
-        force: The distance by which the vector moves, in seconds. The height changes in proportion
-            to the two heights.
+        force: The distance by which the vector moves, in seconds. The height changes by `force`
+            times the sum of both heights, divided by the distance between the vectors.
         other: A coordinate of the same space and dimensions.
         height_min: The minimum height, in seconds.
         rng: Chooses the direction if both coordinates have the same position. The height is then
@@ -242,7 +242,7 @@ def apply_force(
 
 
 def added_in_order(values: list[float], start: float) -> float:
-    """Return `start` plus the values in their order, rounded at each step."""
+    """Add `values` to `start` from left to right, with float rounding after each addition."""
     for value in values:
         start += value
     return start

@@ -6,8 +6,8 @@ Samples move a *working* coordinate, and peers receive a smoothed *published* co
 from the paper in the following ways; `python -m tests.benchmarks.vivaldi_figures` prints the
 measurements that justify them:
 
-1. Each step is weighted by the typical RTT divided by the sampled RTT. This reduces relative
-   errors, and gives more weight to nearby peers, which applications usually select.
+1. Each step is weighted by the typical RTT divided by the sampled RTT. The weighting reduces
+   relative errors, and favours nearby peers, which are the peers that applications usually select.
 2. Vector and height move together, so that the estimate changes by exactly the spring force
    (the vector-with-height norm of the paper, section 5.4).
 3. A sample gets little or no weight if its residual is many times larger than the local error
@@ -17,11 +17,12 @@ measurements that justify them:
    or a network change.
 4. A peer's fields are checked for sign and range, and an error below `CLAIM_MIN` is raised to
    `CLAIM_MIN`.
-5. The published coordinate is a moving average of the working coordinate. The average moves quickly
-   while the error is large or samples are few.
-6. If a sample has more than half of the full weight, a small fraction of the peer's position is
-   subtracted from the local position. This *centring* keeps the centroid of all nodes at the
-   origin. There is no other pull towards the origin, because such a pull would shrink distances.
+5. The published coordinate is a moving average of the working coordinate. The average follows the
+   working coordinate more quickly while the error is large or the node has few samples.
+6. If rule 3 gives a sample more than half of the full weight, a small fraction of the peer's
+   position is subtracted from the local position. This *centring* keeps the centroid of all nodes
+   at the origin. There is no other pull towards the origin, because such a pull would shrink
+   distances.
 
 Invariants: all fields are finite, errors are within [ERROR_MIN, error_max], heights are within
 [height_min, rtt_max], and the vector is no longer than `REACH` times rtt_max. One sample moves the
@@ -238,9 +239,10 @@ class SteadyRule:
     def _learn(
         self, other_error: float, rtt: float, residual: float, typical: float
     ) -> tuple[float, float]:
-        """Update the local error; return the step as a fraction of the residual, and the trust.
+        """Update the local error estimate from one sample, and return `(step, trust)`.
 
-        The trust is the sample's weight, from 0 for an outlier to 1.
+        `step` is the distance to move, as a fraction of the residual. `trust` is the sample's
+        weight, which ranges from 0 for an outlier to 1 for a plausible sample.
 
         Args:
             other_error: The peer's error estimate, which the caller has already validated.

@@ -124,7 +124,7 @@ class Jittered:
         return self.model.truth(i, j)
 
     def sample(self, i: int, j: int, turn: int, rng: Random) -> float | None:
-        """Return a noisy sample; each one consumes three random numbers."""
+        """Return a noisy sample; each call draws three random numbers from `rng`."""
         lost, spike, delay = rng.random(), rng.random(), rng.random()
         rtt = self.model.sample(i, j, turn, rng)
         if rtt is None or lost < self.loss:
@@ -136,8 +136,8 @@ class Stream:
     """A time series of matrices; each link's true round trip time is its median over time.
 
     Args:
-        slices: Square matrices of equal size, in seconds, with `nan` for unmeasured pairs. Both
-            directions of a link are used.
+        slices: Square matrices of equal size, in seconds, with `nan` for unmeasured pairs. A link's
+            median includes the measurements in both directions.
         rounds: The number of simulation rounds for which each matrix is used; >= 1.
     """
 
@@ -193,7 +193,10 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
 
 
 def _check_milliseconds(rows: Sequence[Sequence[float]]) -> None:
-    """Reject round trips that are all below 1 ms, or mostly above 3 s."""
+    """Reject a matrix whose unit is probably not milliseconds.
+
+    A matrix is rejected if all its values are below 1, or if their median is above 3000.
+    """
     times = [x for i, row in enumerate(rows) for j, x in enumerate(row) if i != j and x > 0.0]
     if not times:
         return
@@ -284,9 +287,9 @@ def internet(nodes: int, rng: Random) -> Matrix:
     """Return an internet-like model: continents, cables, access links, detours.
 
     Nodes are scattered about 1,000 km around the middle of their continent. A round trip takes 1 ms
-    per 66 km of great-circle distance, which models light in fibre on a route 1.5 times that
-    distance. The model adds both access links (log-normal, median 2 ms) and a detour of up to 30 %,
-    chosen separately for each pair. The labels are the continents.
+    per 66 km of great-circle distance, which is the delay of light in a fibre that is 1.5 times as
+    long as that distance. The model adds both access links (log-normal, median 2 ms) and a detour
+    of up to 30 %, chosen separately for each pair. The labels are the continents.
     """
     places, access, labels = [], [], []
     weights = [share for *_, share in CONTINENTS]
@@ -399,7 +402,7 @@ class Simulation:
 
 
 def quantile(values: Iterable[float], q: float) -> float:
-    """Return the value at rank floor(q n) of the sorted values, 0 <= q < 1.
+    """Return the value at index floor(`q` x n) of the n sorted values; 0 <= `q` < 1.
 
     Raises:
         ValueError: There are no values.
@@ -439,8 +442,8 @@ class Ranking:
     Attributes:
         first: The fraction of nodes whose estimated nearest peer is the true nearest peer.
         ten: The fraction of nodes whose estimated nearest peer is among the true ten nearest.
-        penalty: The median over all nodes of the true RTT to the estimated nearest peer minus the
-            true RTT to the nearest peer, in seconds.
+        penalty: The median extra latency, in seconds, that a node incurs by choosing its estimated
+            nearest peer instead of its true nearest peer.
     """
 
     first: float

@@ -87,7 +87,8 @@ def scaled(a: Vector, factor: float) -> Vector:
 def moved(a: Vector, apart: Vector, inverse: float, force: float) -> Vector:
     """Return `a` moved by `force` along `apart`, whose length is `1 / inverse`.
 
-    The direction is rounded before it is multiplied by the force, as Serf does it.
+    The unit vector is computed first and then multiplied by `force`, so that the floating-point
+    rounding matches Serf's.
     """
     return tuple([x + d * inverse * force for x, d in zip(a, apart, strict=True)])
 
@@ -134,7 +135,7 @@ def blended(a: Vector, b: Vector, share: float) -> Vector:
 
 
 def random_direction(dimensions: int, rng: Random) -> Vector:
-    """Return a unit vector of random direction; uses one random number per dimension, in order."""
+    """Return a unit vector with a random direction, using one number from `rng` per dimension."""
     draws = tuple([rng.random() - 0.5 for _ in range(dimensions)])
     size = length(draws)
     if size > SAME_PLACE:

@@ -1,8 +1,8 @@
 """A simulated cluster in virtual time: seeded fault injection, and invariants at every step.
 
-`Cluster` runs members (`n1`, `n2`, ...) on a simulated network. It can run any state machine that
-follows the contract in the `memberlist` package's docstring. To run a state machine that wraps a
-`Memberlist`, pass `make=` and `view=`. The same seed produces the same run, and a state machine
+`Cluster` runs members (`n1`, `n2`, ...) on a simulated network. `Cluster` can run any state machine
+that follows the contract in the `memberlist` package's docstring. To run a state machine that wraps
+a `Memberlist`, pass `make=` and `view=`. The same seed produces the same run, and a state machine
 cannot distinguish the simulator from a real driver.
 
     start(5) / add("n6") / join("n6", "n1")     start and join members

@@ -46,7 +46,7 @@ class Birth:
         config: The cluster's configuration.
         rng: The member's own random generator.
         now: The current time.
-        incarnation: The incarnation of the member's last run, if remembered; otherwise 0.
+        incarnation: The member's incarnation before its restart, or 0 if no incarnation was saved.
         known: The members to consider alive at startup, which may include this member.
     """
 
@@ -68,7 +68,7 @@ class Detection:
         suspected: When the crashed member was first suspected, or None.
         failed: When the crashed member was first reported dead, or None.
         everybody: When all running members had reported the failure, or None.
-        informed: When each member reported the failure, in order.
+        informed: The times at which the other members reported the failure, earliest first.
     """
 
     since: float
@@ -101,8 +101,8 @@ class Cluster(Network):
         messages: The number of datagrams sent, including lost datagrams.
         bytes: The total size of those datagrams' payloads.
         connections: The simulated TCP connections, with the counters `opened` and `bytes`.
-        false_positives: The number of `MemberFailed` events, at any member, about a running member
-            that is not in `disturbed`.
+        false_positives: The number of `MemberFailed` events about running members that are not in
+            `disturbed`, summed over all reporting members.
         false_positives_at_healthy: The number of false positives whose reporting member is not in
             `disturbed` either.
         false_verdicts: The number of false positives that the reporting member declared itself,
@@ -147,8 +147,9 @@ class Cluster(Network):
             on_event: Called with a member's name and each event of that member, after the event was
                 recorded. The callback may call the cluster's methods, but must not crash that
                 member.
-            by_name: Whether members have no addresses, and exchange only `SendMessage`. Messages
-                are lost, duplicated and delayed like packets.
+            by_name: If True, members are addressed by name instead of by IP address, and
+                communicate only through `SendMessage` effects. Messages are lost, duplicated and
+                delayed like packets.
         """
         super().__init__(seed, latency=latency, buffer=buffer)
         self.config = config or Config.lan()
@@ -186,7 +187,7 @@ class Cluster(Network):
         return bool(self.view(self.machine(name)).node.state >= DEAD)
 
     def machine(self, name: str) -> Any:
-        """Return the state machine that runs under a name."""
+        """Return the state machine of the member `name`."""
         self.expect(name, running=True)
         return self.machines[name]
 
@@ -311,7 +312,7 @@ class Cluster(Network):
             called: The member's name in the protocol. Two members with the same name cause a name
                 conflict.
             address: The member's address. None assigns a new address.
-            incarnation: The incarnation of the member's last run, if remembered.
+            incarnation: The member's saved incarnation from before a restart, if there is one.
             known: The members to consider alive at startup.
         """
         address = self._place(name, (called or name, 0) if self._by_name else address)
@@ -363,7 +364,9 @@ class Cluster(Network):
     def restart(
         self, name: str, *, remembered: bool = False, address: Address | None = None
     ) -> None:
-        """Restart a member, crashing it first if it is running. It knows no peers until it joins.
+        """Restart a member, crashing it first if it is running.
+
+        The restarted member has no peers until it joins the cluster again.
 
         Args:
             name: The member.
@@ -387,7 +390,7 @@ class Cluster(Network):
         self._place(name, address)
 
     def answer_at(self, name: str, address: Address) -> None:
-        """Also deliver the packets for an additional address to a running member."""
+        """Make the running member `name` also receive the packets that are sent to `address`."""
         self._names[address] = name
 
     # --- outputs
@@ -469,7 +472,11 @@ class Cluster(Network):
             self.false_verdicts_at_healthy += own and healthy
 
     def _place(self, name: str, address: Address | None = None) -> Address:
-        """Return a member's address. Assign `address` if given, or a new address if it has none."""
+        """Assign and return the address of the member `name`.
+
+        If `address` is not given, the member keeps its address, or gets a new address if it has
+        none.
+        """
         if address is None:
             address = self._addresses.get(name)
         if address is None and self._by_name:

@@ -33,7 +33,7 @@ class End:
         machine: The state machine itself. A restarted state machine with the same name is not
             notified of this connection.
         number: The state machine's stream number; None until the connection is accepted.
-        peer: The other side; None until that side has responded.
+        peer: The other end of the connection; None until the connection is accepted.
         sending: Whether this side may still write.
         receiving: Whether this side may still be notified of data or of the end of the stream.
         clock: The earliest time at which bytes that are written now can arrive.
@@ -69,7 +69,7 @@ class Connections:
         self._ends: dict[tuple[str, int], End] = {}
 
     def __len__(self) -> int:
-        """Return the number of open ends."""
+        """Return the number of open connection endpoints."""
         return len(self._ends)
 
     # --- effects of machines
@@ -160,7 +160,7 @@ class Connections:
             self._network.give(name, "stream_received", (end.number, data))
 
     def _ended(self, name: str, end: End, _: None) -> None:
-        """Report that the peer has stopped sending, or did not respond."""
+        """Call `stream_closed`, because the peer stopped sending or connecting failed."""
         if not self._can_notify(name, end, self._ended, None):
             return
         end.receiving = False
@@ -171,7 +171,10 @@ class Connections:
         self._network.give(name, "stream_closed", (end.number,))
 
     def _can_notify(self, name: str, end: End, again: Callable[..., object], what: Any) -> bool:
-        """Return whether `end` can be notified now. If its process is paused, queue `again`."""
+        """Return whether the state machine of `end` can receive an input now.
+
+        If its process is paused, schedule the callback `again` for when the process resumes.
+        """
         if self._network.machines.get(name) is not end.machine or not end.receiving:
             return False
         return not self._network.held(name, again, name, end, what, lossy=False)

@@ -27,7 +27,7 @@ from memberlist.wire.packet import decode_compound
 
 
 def describe(value: Any) -> str:
-    """Return a stable line for an output, which transcripts show and digests hash.
+    """Format an output as one line that is the same in every run, for transcripts and digests.
 
     >>> describe(SendDatagram(("10.0.0.2", 7946), bytes.fromhex("0b81a55365714e6f4e")))
     'SendDatagram 10.0.0.2:7946 [Nack sequence=78]'
@@ -42,7 +42,7 @@ def describe(value: Any) -> str:
 
 
 def _words(value: Any) -> str:
-    """Return a message or an attrs object as its name and fields."""
+    """Format a message or an attrs object as its class name followed by its fields."""
     kind = type(value)
     names = [each.name for each in fields(kind)] if has(kind) else kind.__match_args__
     return " ".join((kind.__name__, *(f"{name}={_value(getattr(value, name))}" for name in names)))
@@ -72,7 +72,7 @@ def _value(value: Any) -> str:  # noqa: PLR0911 - one line a type
 
 
 def _packet(data: bytes) -> str:
-    """Return the messages of a plain packet, or its size if it can't be read without a key."""
+    """Describe the messages in a packet, or only the packet's size if it is encrypted."""
     try:
         return " + ".join(_messages(data))
     except DecodeError:

@@ -171,7 +171,7 @@ class Invariants:
 
 
 def _print_of(thing: Any) -> object:
-    """Return the parts of an output or a record that must not change."""
+    """Return the fields of an output or a record that the mutation check compares."""
     if type(thing) is SendDatagram:
         return thing.to, thing.data
     return describe(thing)

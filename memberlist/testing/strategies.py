@@ -110,8 +110,8 @@ def scenarios(
     """Return a strategy for lists of steps: client calls interleaved with faults.
 
     Args:
-        uses: Strategies from `calls`, or strategies for custom steps. Each step is equally likely
-            to come from `uses` or to be a fault.
+        uses: Strategies from `calls`, or strategies for custom steps. On average, half of the steps
+            come from `uses`, and the other half are faults.
         members: The number of members.
         steps_max: Maximum number of steps.
     """
@@ -153,7 +153,7 @@ def _begun(cluster: Cluster, members: int) -> Run:
 
 
 def _recover(cluster: Cluster) -> None:
-    """End all faults, and check that all members that have not left converge."""
+    """Remove all faults, and check that the cluster converges, ignoring members that left."""
     cluster.heal()
     cluster.conditions(loss=0.0, duplication=0.0, reordering=0.0)
     for name in cluster.names:

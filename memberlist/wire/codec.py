@@ -14,8 +14,8 @@ states. A member's versions field must be empty or have at least six bytes, and 
 truncated to six. A shorter field is rejected, because forwarding it would crash memberlist 0.2.2.
 
 Encoding differs from Go's in a few points. Empty payloads and metadata are nil, IPv4 is 4 bytes,
-and lengths are unsigned. Missing versions are nil too, because zeros would make peers ignore the
-member.
+and lengths are unsigned. A missing versions field is encoded as nil too, because peers ignore a
+member whose versions are all zero.
 
 Source: memberlist `net.go`.
 """
@@ -124,7 +124,10 @@ def decode_gossip(data: bytes) -> Node | Suspect | Dead:
 
 
 def intern(node: Node) -> Node:
-    """Return the shared, cached record that equals `node`; return `node` if it is not alive."""
+    """Return the cached record that equals `node`, so that equal records share one object.
+
+    Only alive records are cached. A record in any other state is returned unchanged.
+    """
     if node.state != ALIVE:
         return node
     wire = node.wire
@@ -167,9 +170,9 @@ _STATE_FIELDS: Final = itemgetter(b"Addr", b"Incarnation", b"Meta", b"Name", b"P
 def node_from_fields(fields: Fields, name_key: bytes, state: NodeState) -> Node:
     """Return the member that an alive message or a push/pull entry describes.
 
-    Complete fields with an IPv4 address, which peers normally write, are validated on a fast path,
-    because a push/pull has thousands of entries. `_any_member` validates all other entries, by the
-    same rules.
+    Peers normally send entries that have all fields and an IPv4 address. Such entries are validated
+    on a fast path, because a push/pull can have thousands of entries. `_any_member` validates all
+    other entries, by the same rules.
 
     Args:
         fields: The decoded fields of the alive message or the push/pull entry.
@@ -373,7 +376,8 @@ def _usual_state(rest: bytes) -> Node | None:
     """Decode an entry in the common canonical layout; return None for any other layout.
 
     The layout has an IPv4 address, an incarnation below 128 and a name of less than 32 bytes. The
-    member's alive message, which is gossiped if the member is new, is built from the same bytes.
+    function also builds the member's alive message from the entry's bytes, because that message is
+    gossiped if the member is new.
     """
     name_end = len(rest) - _STATE_TAIL_SIZE
     tail = _read_state_tail(rest[-_STATE_TAIL_SIZE:])
@@ -673,7 +677,10 @@ def decode_compressed(data: bytes, limit: int) -> bytes:
 
 
 def _raw_at(data: bytes, at: int) -> tuple[int, int]:
-    """Return the start and end of the raw value at offset `at`; (0, 0) if none is complete."""
+    """Return the start and end offsets of the msgpack raw value at offset `at`.
+
+    Return (0, 0) if there is no complete raw value at that offset.
+    """
     first = data[at] if at < len(data) else 0
     size = {0xDA: 2, 0xDB: 4}.get(first, 0)
     if not size and not 0xA0 <= first < 0xC0:

@@ -215,13 +215,13 @@ class Extent:
         self.reset(limit)
 
     def reset(self, limit: int) -> None:
-        """Start over, for a value of at most `limit` bytes."""
+        """Reset the scan, to find the end of a new value of at most `limit` bytes."""
         self.seen = 0
         self._missing = 1
         self._limit = limit
 
     def find(self, buffer: bytearray) -> int:
-        """Return the value's size, or 0 while it isn't complete.
+        """Return the size of the first value in `buffer`, or 0 if that value is incomplete.
 
         Raises:
             DecodeError: `malformed`, or `too-large` as soon as a length or a count claims more

@@ -16,7 +16,7 @@ class Memo(Generic[Value]):
 
     The cache has two generations, each a dict. When the recent generation is full, it becomes the
     older generation. An entry that is found in the older generation is copied to the recent
-    generation. Looking up `recent` alone is the fast path.
+    generation. As a fast path, callers may look up a key directly in `recent`.
 
     Attributes:
         recent: The dict of the recent generation. Callers must not modify it or keep a reference to

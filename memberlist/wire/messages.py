@@ -15,7 +15,10 @@ from memberlist.node import Address, Node
 
 
 class MessageType(IntEnum):
-    """The first byte of every message. Code that runs per packet uses `value`, which is faster."""
+    """The type of a message, which is the message's first byte.
+
+    Code that runs for every packet uses the plain integer `value`, which is faster than the enum.
+    """
 
     PING = 0
     INDIRECT_PING = 1
@@ -37,8 +40,8 @@ class MessageType(IntEnum):
 class Message:
     """Base class of messages: equality and `repr` are derived from the fields.
 
-    Messages do not use attrs, because importing it takes longer than a whole run of a program that
-    only lists the members.
+    Messages do not use attrs, because importing attrs would more than double the run time of a
+    short program that only lists the members.
 
     >>> Ack(7), Ack(7) == Ack(7), Ack(7) == Nack(7)
     (Ack(sequence=7, payload=b''), True, False)

@@ -1,7 +1,8 @@
 """The layers of a datagram: label, encryption, checksum, compression, compound.
 
-The layers are, outermost first: label, encryption, CRC, then compression and compound in any
-nesting. This module is independent of the messages inside (codec.py).
+The outer layers are the label, encryption and CRC, in that order. Inside them, compressed and
+compound messages may be nested in any order. This module is independent of the messages inside
+(codec.py).
 
 Decoding is liberal where peers differ: a CRC is always optional, and the complete parts of a
 truncated compound message are still read. In other respects, decoding is stricter than in Go. The
@@ -62,11 +63,12 @@ class PacketCodec:
     """Decodes and encodes the outer layers of one member's datagrams.
 
     Attributes:
-        overhead: The maximum number of bytes that `seal` adds: label, CRC, and encryption if there
-            is a keyring, because keys may be added to an empty keyring at any time.
-        unsealed_below: `seal` returns a message of fewer bytes than this unchanged, unless a CRC is
-            requested, so the caller can skip the call. The value is 0 if there is a label or a
-            keyring.
+        overhead: The maximum number of bytes that `seal` adds for the label, the CRC and
+            encryption. The encryption overhead is included even if the keyring is empty, because
+            keys may be added at any time.
+        unsealed_below: A size threshold in bytes. If a message is smaller and needs no CRC, `seal`
+            returns the message unchanged, so the caller can skip `seal`. The value is 0 if there is
+            a label or a keyring.
     """
 
     __slots__ = (
@@ -226,7 +228,7 @@ class _Unfolding:
         self._budget = limits.decompressed_size
 
     def unfold(self, message: bytes, depth: int) -> None:
-        """Split a compound or compressed message, with at most `depth` further layers."""
+        """Split a compound or compressed message of at most `depth` layers, including its own."""
         if depth <= 0:
             raise DecodeError("too-deep", "compound or compressed messages are nested too deeply")
         inner: Sequence[bytes]

@@ -36,8 +36,8 @@ class Keyring:
     packet on. An empty ring means that encryption is off.
 
     Attributes:
-        ring: Pairs of key and cipher, primary first; read-only. The list object never changes
-            identity.
+        ring: Pairs of key and cipher, primary first; read-only. Key changes modify this list in
+            place.
     """
 
     __slots__ = ("ring",)

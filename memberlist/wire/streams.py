@@ -6,9 +6,9 @@ stream), one encrypted frame, compression, and the message. The module is indepe
 deadlines and the meaning of messages.
 
 Bytes after the message are ignored, as in Go. A push/pull entry with an invalid name, address,
-versions or state is skipped and counted. Go members would forward such a record, so rejecting the
-whole exchange would stop the cluster's anti-entropy. A push/pull with more than `REFUSED_MAX`
-invalid entries is rejected.
+versions or state is skipped and counted. Members that run Go's memberlist forward such records, so
+rejecting every exchange that contains one would stop the cluster's anti-entropy. A push/pull with
+more than `REFUSED_MAX` invalid entries is rejected.
 
 Decoding is stricter than in memberlist: headers and entries have a size limit, and a negative count
 is rejected.
@@ -97,7 +97,7 @@ class StreamDecoder:
 
     Attributes:
         refused: The number of invalid push/pull entries that were skipped.
-        refusal: Why the last such entry was invalid, as a reason of `DecodeError`.
+        refusal: The `DecodeError.reason` of the last skipped entry.
     """
 
     __slots__ = (
@@ -176,7 +176,7 @@ class StreamDecoder:
         return len(self._buffer)
 
     def feed(self, data: bytes) -> StreamMessage | None:
-        """Decode received bytes; return the message from the call that completes it, else None.
+        """Decode received bytes; return the message if `data` completes it, and otherwise None.
 
         Bytes after the message, or after an error, are ignored.
 
@@ -329,11 +329,12 @@ class StreamDecoder:
         return True
 
     def _read_nodes_together(self) -> None:
-        """Split all buffered entries except the last at `NODE_STATE_PREFIX`.
+        """Read the buffered entries, except the last, by splitting at `NODE_STATE_PREFIX`.
 
-        A piece is a whole entry if it is cached or decodes exactly. A piece may be neither, if its
-        metadata contains the prefix or its fields are in another order. From that piece on,
-        `_take_value` reads the entries one by one.
+        A resulting piece is a whole entry if it is in the cache or decodes without leftover bytes.
+        The split can produce other pieces if an entry's metadata contains the prefix, or its fields
+        are not in canonical order. From the first such piece on, `_take_value` reads the entries
+        one by one.
         """
         first, *pieces = bytes(self._buffer).split(NODE_STATE_PREFIX, self._nodes_missing)
         if first or not pieces:

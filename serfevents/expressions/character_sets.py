@@ -72,7 +72,7 @@ class NamedClass:
     negated: bool = False
 
     def accepts(self, codes: tuple[int, ...]) -> bool:
-        """Return whether the class contains a character, given the code points of all its cases."""
+        """Return whether the class matches a character; `codes` lists its case variants."""
         return any(map(self._holds, codes)) is not self.negated
 
     def _holds(self, code: int) -> bool:

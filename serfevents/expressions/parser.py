@@ -6,7 +6,7 @@ pass with an explicit stack, so deep nesting cannot exhaust Python's stack.
 
 Sources: RE2's syntax page; Go's regexp/syntax (parse.go) with the `Perl` flags, which
 `regexp.MatchString` uses. Where RE2 and Go differ, this parser follows Go, because Serf is written
-in Go. They differ in `\C`, in non-ASCII group names, and in counts with a leading zero.
+in Go. RE2 and Go differ in `\C`, in non-ASCII group names, and in counts with a leading zero.
 """
 
 from __future__ import annotations
@@ -141,7 +141,7 @@ class _Parser:
     # --- pieces
 
     def _push(self, fragment: Fragment) -> None:
-        """Add a piece, and enforce the total size limit."""
+        """Append `fragment` to the current alternative, and enforce the program's size limit."""
         self._size += len(fragment.instructions)
         if self._size > SIZE_MAX:
             raise InvalidExpression("too-large", f"more than {SIZE_MAX} instructions")
@@ -224,7 +224,7 @@ class _Parser:
     # --- repeats
 
     def _repeat(self) -> None:
-        """Read a repeat of the preceding piece; a `{` without a count is a literal."""
+        """Read a repetition operator such as `*` or `{2,3}`; `{` without a count is a literal."""
         start = self._at
         if self._text[start] == "{":
             count = _COUNT.match(self._text, start)
@@ -253,7 +253,10 @@ class _Parser:
         self._repeat_end = self._at
 
     def _times(self, digits: str) -> int:
-        """Parse a repeat count; reject a count above `COPIES_MAX` without converting it."""
+        """Parse a repeat count, and reject a count above `COPIES_MAX`.
+
+        The number of digits is checked first, so that a very long count is never passed to `int`.
+        """
         if len(digits) > len(str(COPIES_MAX)) or int(digits) > COPIES_MAX:
             raise self._refusal("invalid-repeat-size", self._at)
         return int(digits)
@@ -389,7 +392,7 @@ def parse_expression(expression: str) -> Fragment:
     Raises:
         InvalidExpression: The expression is invalid in Go, or its program exceeds `SIZE_MAX`.
 
-    Complexity: O(length) and O(`SIZE_MAX`) for each level of nesting.
+    Complexity: O(length), plus O(`SIZE_MAX`) for each level of nesting.
     """
     if _SURROGATE.search(expression):
         raise InvalidExpression("invalid-utf8")

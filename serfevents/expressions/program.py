@@ -67,8 +67,8 @@ class Fragment:
 
     Attributes:
         instructions: The fragment's instructions.
-        copies: The number of copies of the innermost subexpression that the fragment's nested
-            counted repeats expand to; >= 1.
+        copies: The product of the counts of the fragment's nested counted repeats; >= 1. For
+            example, `(a{2}){3}` expands to 6 copies of `a`.
         height: The nesting depth of operators; >= 1.
     """
 

@@ -2,18 +2,18 @@
 
 Serf filters use Go's regular expressions, which are RE2's. This module implements the search, and
 parser.py implements the syntax. A search follows all possible matches simultaneously and never
-backtracks. It iterates over instructions instead of characters. For each instruction, the bits of
-one integer hold all text positions at which a match has reached that instruction.
+backtracks. The search iterates over instructions instead of characters. Each instruction has a bit
+mask of the text positions at which a partial match has reached that instruction.
 
 Cost: one step runs one instruction for all positions together, so most searches take at most as
-many steps as the program has instructions. Only a repeat without an upper limit runs instructions
-again, for newly reached positions. A search that would take more than `STEPS_MAX` steps is
-rejected, and so is an expression whose program would exceed `SIZE_MAX`. RE2 and Go accept such
-searches and expressions.
+many steps as the program has instructions. An instruction runs more than once only inside an
+unbounded repeat such as `*`, when the repeat reaches new positions. A search that would take more
+than `STEPS_MAX` steps is rejected, and so is an expression whose program would exceed `SIZE_MAX`.
+RE2 and Go accept such searches and expressions.
 
-An RE2 binding is not used, for three reasons: it is a compiled library, it differs from Go in the
-cases listed in parser.py, and its limits let one expression from a peer use megabytes. The tests
-compare this module with RE2.
+An RE2 binding is not used, for three reasons: RE2 is a compiled library, it differs from Go in the
+cases listed in parser.py, and it lets a single expression from a peer use megabytes of memory. The
+tests compare this module with RE2.
 
 A tag that is not UTF-8 is decoded with `surrogateescape`, and each escaped byte is read as U+FFFD,
 as in Go.
@@ -48,7 +48,7 @@ _WORD: Final = re.compile("[0-9A-Za-z_]")
 
 
 class _Text:
-    """The string being searched, indexed by the positions at which each instruction matches.
+    """The string being searched, with an index of the positions where instructions match.
 
     A position is before a character or at the end. Bit `n` of an integer represents position `n`.
 
@@ -113,7 +113,7 @@ class TagExpression:
         expression: The source text.
         size: The number of instructions in the program.
         outcome: Given a string, returns whether any part of the string matches, and the number of
-            search steps. More than `STEPS_MAX` steps mean that the search was aborted.
+            search steps. If the number of steps exceeds `STEPS_MAX`, the search was aborted.
     """
 
     __slots__ = ("_program", "expression", "outcome", "size")

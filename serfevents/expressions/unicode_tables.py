@@ -71,7 +71,7 @@ def orbit(code: int) -> tuple[int, ...]:
 
 
 def _look_up(code: int, starts: list[int], owners: list[str]) -> str:
-    """Return the owner (a category or script) of the run that a code point is in."""
+    """Return the category or script of the run of code points that contains `code`."""
     return owners[bisect_right(starts, code) - 1]
 
 
@@ -86,7 +86,7 @@ def _scripts() -> tuple[list[int], list[str]]:
 
 
 def _runs(packed: str, names: tuple[str, ...]) -> tuple[list[int], list[str]]:
-    """Return the first code point and the owner of each run."""
+    """Return the first code point of each run, and the category or script of each run."""
     numbers = _numbers(packed)
     starts, owners, start = [], [], 0
     for owner in numbers:

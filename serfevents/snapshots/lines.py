@@ -77,8 +77,8 @@ def decode_line(line: bytes) -> Record | None:
     Raises:
         DecodeError: The line is malformed: `too-long`, `address`, `number` or `unknown`.
 
-    Deviation: an address that is not an IP and a port is rejected here. Serf accepts such an
-    address until it tries to join through the address.
+    Deviation: an address that is not an IP and a port is rejected here. Serf reads such a line
+    without error, and fails only when it tries to join that address.
     """
     if len(line) > LINE_MAX:
         raise DecodeError("too-long", f"{len(line)} bytes")
@@ -101,7 +101,7 @@ def _decode_alive(value: bytes) -> Record:
 
 
 def _decode_alive_by_name(value: bytes) -> Record:
-    """Decode a member that has no address. Serf has no such members, and skips the line."""
+    """Decode an `alive-by-name` line, for a member without an address. Serf skips such lines."""
     if not value:
         raise DecodeError("address", "an empty name")
     name = _decode_text(value)

@@ -159,7 +159,7 @@ class SnapshotReader:
         self._held_size = 0
 
     def _add(self, record: Record) -> bool:
-        """Apply a record to the recovered state; return False if the member limit is reached."""
+        """Apply a record to the recovered state; return False if it would exceed `MEMBERS_MAX`."""
         match record:
             case Alive(name, address):
                 if name not in self._alive and len(self._alive) >= MEMBERS_MAX:

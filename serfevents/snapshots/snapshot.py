@@ -6,9 +6,9 @@ them.
 
 A driver must follow these steps, which differ from Serf's only in how the file is replaced:
 
-1. At startup, read the file and its replacement, if they exist, with `SnapshotReader`. Call
-   `starting_steps` and perform the returned steps. Create the `Snapshot` and the state machine from
-   the returned content.
+1. At startup, use `SnapshotReader` to read the snapshot file and any replacement file that an
+   interrupted compaction left behind. Call `starting_steps` and perform the returned steps. Create
+   the `Snapshot` and the state machine from the returned content.
 2. For each `Remember(record)` that the state machine emits, append `Snapshot.append(record)` to the
    file. Buffer lines for `FLUSH_INTERVAL` seconds before they are written. After a `Leave`, and at
    shutdown, write immediately and sync the file.
@@ -17,9 +17,9 @@ A driver must follow these steps, which differ from Serf's only in how the file 
    done, call `Snapshot.replaced()` and append to the new file from then on.
 4. If a step fails, continue appending to the file that is currently at the snapshot's path, and try
    again after `RETRY_INTERVAL` seconds; `is_large` stays true until then.
-5. If an append fails, call `Snapshot.append_failed()`. The file lacks lines from then on and may
-   end in a partial line, so append nothing while `is_incomplete` is true. Steps 3 and 4 rewrite the
-   whole file.
+5. If an append fails, call `Snapshot.append_failed()`. The file is now missing records and may end
+   in a partial line, so append nothing while `is_incomplete` is true. Steps 3 and 4 then repair the
+   file by rewriting it.
 6. Call `Snapshot.resume()` before you call the state machine's `rejoin` after a `leave`.
 
 Source: serf/snapshot.go.
@@ -107,20 +107,20 @@ class Snapshot:
         """The file size in bytes above which the file should be compacted.
 
         Source: serf/snapshot.go snapshotMaxSize. Deviation: the limit is at least twice the
-        compacted size. Otherwise, names of hundreds of bytes would cause a compaction at every
-        line.
+        compacted size. Otherwise, if member names were hundreds of bytes long, every appended line
+        would trigger a compaction.
         """
         estimate = len(self._alive) * BYTES_PER_MEMBER
         return max(self._size_min, GROWTH * estimate, GROWTH * self._compacted_size)
 
     @property
     def is_large(self) -> bool:
-        """Whether the file should be rewritten, because it exceeds `size_max` or lacks lines."""
+        """Whether the file needs rewriting, because it exceeds `size_max` or an append failed."""
         return self._is_incomplete or self._size > self.size_max
 
     @property
     def is_incomplete(self) -> bool:
-        """Whether the file lacks lines. If so, append nothing until the file is replaced."""
+        """Whether a failed append lost lines. If so, append nothing until the file is replaced."""
         return self._is_incomplete
 
     @property

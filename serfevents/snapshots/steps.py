@@ -9,9 +9,9 @@ name, and the directory is synced. At every moment, the path refers to the old f
 complete new file.
 
 Deviation: Serf deletes the file before it renames the replacement, to support Windows. Shoal does
-not need to, because `os.replace` is a single step on Windows too. A crash between Serf's two steps
-leaves only the replacement, and Serf's next start creates an empty file next to it.
-`starting_steps` finds the replacement in both cases.
+not delete the file first, because `os.replace` is a single step on Windows too. A crash between
+Serf's two steps leaves only the replacement, and Serf's next start creates an empty snapshot file
+next to it. `starting_steps` chooses the replacement whether the snapshot file is missing or empty.
 
 Source: serf/snapshot.go compact.
 """
@@ -129,5 +129,8 @@ def starting_steps(
 
 
 def _cut(path: str, restored: Restored) -> tuple[Step, ...]:
-    """Return the step that truncates a torn last line, which would corrupt the next line."""
+    """Return a step that removes an incomplete last line, or no steps if there is none.
+
+    An incomplete line would corrupt the next line that is appended.
+    """
     return (TruncateFile(path, restored.end),) if restored.size > restored.end else ()

@@ -39,7 +39,7 @@ PACKET_SIZE: Final = 1350
 
 
 class Report(Enum):
-    """A membership report about a member; each value is the name of the input to call."""
+    """The kinds of membership report; each value is the name of a `SerfEvents` input method."""
 
     JOINED = "member_joined"
     UPDATED = "member_updated"
@@ -145,7 +145,7 @@ class Cluster(Network):
     # --- queries
 
     def machine(self, name: str) -> Any:
-        """Return the state machine that runs under a name."""
+        """Return the state machine of the member `name`."""
         self.expect(name, running=True)
         return self._host(name).machine
 
@@ -202,8 +202,8 @@ class Cluster(Network):
 
         A member is live for an event if it has been running and in the cluster ever since the event
         was fired. An event that no live member received is ignored, because it may have been lost
-        in a crash. A member also need not receive an event that is older than its snapshot, or
-        older than its join without replay.
+        in a crash. A member also need not receive an event that is older than its snapshot. A
+        member that joined with `replay=False` need not receive the events from before that join.
         """
         assert self.invariants is not None, "deliveries are recorded with check=True only"
         for time, origin, event in self.fired:
@@ -386,7 +386,10 @@ class Cluster(Network):
         return ltime
 
     def ask(self, name: str, query: str, payload: bytes, **options: Any) -> int:
-        """Send a query from a member, and check that it finishes in time; return its number.
+        """Send a query from the member `name`, and return the query's number.
+
+        If checks are enabled, the simulation later verifies that the query finishes by its
+        deadline.
 
         The options are the same as for `SerfEvents.query`.
         """
@@ -621,7 +624,7 @@ class Cluster(Network):
         return int(self.machine(name).statistics()["event_time"])
 
     def _living(self, name: str, life: int) -> Host | None:
-        """Return a member's `Host`, or None if the member crashed or restarted after run `life`."""
+        """Return a member's `Host`, or None if the process with the number `life` has crashed."""
         host: Host | None = self.machines.get(name)
         return host if host is not None and host.life == life else None
 

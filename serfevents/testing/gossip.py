@@ -14,7 +14,10 @@ from serfevents.outputs import Broadcast
 
 
 class GossipQueue:
-    """Orders broadcasts by kind (intents, queries, events), then least-sent, then newest first.
+    """A queue that sends intents first, then queries, then events.
+
+    Within a kind, the broadcasts with the fewest transmissions are sent first, and among those the
+    newest broadcast is sent first.
 
     Real peers also send the newest first, so gossip is reordered even without faults.
     """

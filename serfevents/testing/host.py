@@ -122,12 +122,12 @@ class Host:
                 self.machine.receive(payload, source, now)
 
     def merge(self, state: bytes, source: Address, join: bool, now: float) -> None:
-        """Pass another member's part of a push/pull to the state machine."""
+        """Pass another member's push/pull state to the state machine."""
         if state[0] not in self.deaf:
             self.machine.merge(state, now, join=join, source=source)
 
     def report(self, method: str, name: str, facts: tuple[Any, ...], now: float) -> None:
-        """Record a membership report and forward it, unless the state machine has left."""
+        """Record a membership report and pass it to the state machine, if it is still running."""
         if self.machine.is_over:
             return
         if method in ("member_failed", "member_left"):
@@ -140,7 +140,7 @@ class Host:
     def command(
         self, method: str, args: tuple[Any, ...], options: Mapping[str, Any], now: float
     ) -> Any:
-        """Call any other input of the state machine."""
+        """Call the state machine's input method named `method`."""
         return getattr(self.machine, method)(*args, now, **options)
 
     # --- queries

@@ -44,7 +44,8 @@ class InvariantBroken(AssertionError):
     """An invariant was violated, or the cluster did not converge.
 
     Attributes:
-        rule: A stable identifier; see `Invariants`, and `Cluster` for `delivery` and `convergence`.
+        rule: A stable identifier of the violated rule. It is one of the rules listed in
+            `Invariants`, or `delivery` or `convergence`, which `Cluster` checks.
     """
 
     def __init__(self, rule: str, why: str) -> None:

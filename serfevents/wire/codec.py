@@ -1,9 +1,9 @@
 """Encoding and decoding of Serf's messages, which travel as memberlist user messages.
 
 This module owns the layout of each message. It applies no protocol rules, so every well-formed
-message is decoded. A decoder takes the whole payload, including the type byte. A message that
-gossip repeats is decoded only once, using a bounded cache that is keyed by the bytes and so does
-not affect any result.
+message is decoded. A decoder takes the whole payload, including the type byte. Gossip delivers the
+same message many times, so decoded messages are stored in a bounded cache. The cache does not
+affect any result, because its keys are the complete payloads.
 
 Push/pull states are in states.py. Tags, which travel in memberlist's metadata, are in ../tags.py.
 

@@ -234,8 +234,9 @@ class PushPull:
         left: Members that left.
         leaving: The members that are about to leave; `status_ltimes` has the times of their leave
             intents. Serf itself does not send this field.
-        staying: The members whose join intent has the same Lamport time as a leave intent, and so
-            overrides that leave. Serf itself does not send this field.
+        staying: The members that have a join intent and a leave intent with the same Lamport time.
+            For these members, the join intent takes precedence. Serf itself does not send this
+            field.
         event_ltime: The sender's event clock.
         events: The events in the sender's buffer, in any order.
         query_ltime: The sender's query clock.

@@ -5,7 +5,8 @@ bounds the cost. This module is independent of how states are merged.
 
 Three fields are Shoal extensions, which Serf ignores. `LeavingMembers` lists the members that are
 about to leave. `StayingMembers` lists the members whose join has the same Lamport time as a leave.
-These two fields let two members agree on those statuses. `CC` preserves an event's coalesce flag.
+These two fields let a push/pull reconcile the statuses of such members. `CC` preserves an event's
+coalesce flag.
 
 Source: serf/messages.go messagePushPull, serf/delegate.go LocalState.
 """
@@ -145,7 +146,7 @@ class _StateReader:
         return tuple(self._text() for _ in range(count))
 
     def ltimes(self) -> dict[str, int]:
-        """Read Lamport times by member."""
+        """Read a map from member names to Lamport times."""
         count = self._count(self._unpacker.read_map_header())
         return {self._text(): self.ltime() for _ in range(count)}
 
@@ -193,7 +194,10 @@ class _StateReader:
         return event
 
     def _fields(self) -> int:
-        """Read a map's field count; no Serf version sends nearly as many as `FIELDS_MAX`."""
+        """Read a map's field count, and reject a count above `FIELDS_MAX`.
+
+        Every Serf version sends far fewer fields than that limit.
+        """
         count: int = self._unpacker.read_map_header()
         if count > FIELDS_MAX:
             raise DecodeError("too-large", f"a map with {count} fields")
