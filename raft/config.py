@@ -81,9 +81,9 @@ class Config:
         reuse_ids: Whether the ID of a removed server may be added again. Reusing an ID is safe only
             if the server returns with its disk intact. Use the same value on all servers.
         disk_timeout: A leader steps down if its disk finishes no write for this long, provided that
-            the followers have meanwhile stored and committed entries that the leader's disk lacks.
-            0 means four times `election_timeout`. While the leader writes a snapshot, the timeout
-            is one second longer for each 10 MB.
+            some committed entries are not yet durable on the leader. 0 means four times
+            `election_timeout`. While the leader writes a snapshot, the timeout is one second longer
+            for each 10 MB.
         append_size_max: Maximum encoded size (see `raft.codec.encode`) of a message that carries
             entries or a snapshot chunk (MaxSizePerMsg). An entry that exceeds the limit is sent in
             a separate message. A limit below 512 bytes applies only to the entries' payloads, and

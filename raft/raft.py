@@ -274,7 +274,7 @@ class Raft:
     # --- inputs from network and disk --------------------------------------------------------
 
     def receive(self, message: Message, now: float) -> None:
-        """Handle a message from a peer. Invalid field values never cause an exception.
+        """Handle a message from a peer. No correctly typed field value causes an exception.
 
         The fields must have their declared types, which are not checked here: `raft.codec` checks
         them when it decodes, and a custom codec must do so as well.

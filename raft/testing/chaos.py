@@ -371,7 +371,10 @@ class Chaos:
         return f"{change} at {name}"
 
     def _draw_change(self, leader: str) -> Change:
-        """Choose a random membership change that does not remove the last two full voters."""
+        """Choose a random membership change.
+
+        A full voter is removed or demoted only if at least two full voters remain.
+        """
         rng, names = self._rng, self.cluster.names
         configuration = self.cluster.machine(leader).configuration
         if configuration.is_joint:
