@@ -62,11 +62,12 @@ class Put(Plain):
     Attributes:
         key: The key.
         value: The new value.
-        flags: An opaque number to store with the key, 0 to 2**64 - 1, or KEEP.
+        flags: An opaque number to store with the key, 0 to 2**64 - 1. `KEEP` leaves the key's flags
+            unchanged.
         cas: Write only if the key's `mod_revision` equals `cas`; 0 requires the key to be absent.
         if_version: Write only if the key has this `version`; 0 requires the key to be absent.
-        owner: The session that owns the key, None for no owner, or KEEP. The key is deleted when
-            that session ends.
+        owner: The session that owns the key; the key is deleted when that session ends. None means
+            no owner, and `KEEP` leaves the owner unchanged.
         ttl: Milliseconds after which the key is deleted unless it is written or touched again. None
             means no TTL; KEEP restarts the existing TTL.
         keep_value: Whether to update only the metadata and leave the value unchanged. If true, the
@@ -92,18 +93,19 @@ class Put(Plain):
 
 @attrs.define(eq=False, repr=False)
 class Create(Plain):
-    """Create a key that must not exist yet, or a key with a unique sequence number appended.
+    """Create a new key, optionally appending a unique sequence number to the key's name.
 
     Attributes:
         key: The key. If `sequence` is set, this is the prefix to which the number is appended.
         value: The value.
         flags: Opaque number, 0 to 2**64 - 1.
         owner: The session that owns the key, or None. The key is deleted when that session ends.
-        ttl: Milliseconds after which the key is deleted unless written or touched, or None.
+        ttl: Milliseconds after which the key is deleted unless it is written or touched again. None
+            means no TTL.
         sequence: The kind of number to append to `key`, or None to append no number. "counter"
             appends the next value of the directory's counter, which counts the sequential keys
-            created in the key's directory. A new counter starts above the counters of deleted
-            directories. "revision" appends the index of the command as 20 digits.
+            created in the key's directory. A new counter starts above all numbers that the counters
+            of deleted directories issued. "revision" appends the index of the command as 20 digits.
         width: Minimum number of digits of the counter, which is zero-padded; 1 to 20.
 
     Result: `PutOk` with the full key that was created. Refusals: `Exists`, and the refusals of
@@ -185,8 +187,8 @@ class Lock(Plain):
     Attributes:
         key: The key.
         session: The session that acquires the lock.
-        value: The new value, or KEEP.
-        flags: The new flags, or KEEP.
+        value: The new value, or `KEEP` to leave the value unchanged.
+        flags: The new flags, or `KEEP` to leave the flags unchanged.
 
     Result: `LockOk`. Refusals: `Held`, `Delayed`, `NoSession`, `TooLarge`, `QuotaExceeded`,
     `Denied`, `Malformed`.
@@ -200,13 +202,13 @@ class Lock(Plain):
 
 @attrs.define(eq=False, repr=False)
 class Unlock(Plain):
-    """Release the lock on a key. No lock delay applies.
+    """Release the lock on a key. The lock can be acquired again immediately, without a delay.
 
     Attributes:
         key: The key.
         session: The session that holds the lock.
-        value: The new value, or KEEP.
-        flags: The new flags, or KEEP.
+        value: The new value, or `KEEP` to leave the value unchanged.
+        flags: The new flags, or `KEEP` to leave the flags unchanged.
         delete: Whether to delete the key atomically with the release of the lock.
 
     Result: `UnlockOk`. Refusals: `NotHeld`, `TooLarge`, `QuotaExceeded`, `Denied`, `Malformed`.
@@ -270,7 +272,8 @@ class Range(Plain):
     """Read the entries of a selection.
 
     The store selects the keys as of `revision`, then applies the filters, the sort order and the
-    limits, in that order. Without filters and sorting, the store visits only the returned keys.
+    limits, in that order. A read of the current revision that has no filters and sorts by key scans
+    only the keys that it returns.
 
     Attributes:
         prefix: Select the keys that begin with this string; or use `start` and `end`.
@@ -294,7 +297,8 @@ class Range(Plain):
             `min_mod_revision` to get everything that changed since a revision.
 
     Result: `RangeOk`. Refusals: `Compacted`, `Future`, `Malformed`. Keys that the actor may not
-    read are omitted; the result's `filtered` reports this, except to the anonymous actor.
+    read are omitted; the result's `filtered` flag is then true, unless the actor is the anonymous
+    token.
     """
 
     prefix: str | None = None
@@ -367,14 +371,14 @@ class Txn(Plain):
     transaction, and select the branches. The operations then run in order, and each sees the
     effects of the earlier operations. If an operation is refused, the whole transaction is rolled
     back. Unless `stop_at_first` is set, the remaining operations run before the rollback, so that
-    every refusal is returned. Several writes to one key produce at most one change, one version and
-    one event.
+    every refusal is returned. Several writes to one key are merged: the key's version increases at
+    most once, and watches receive at most one event.
 
     Attributes:
         when: Checks that choose the branch: `then` if all pass, else `otherwise`.
         then: The operations to run if all checks pass; each may be a nested transaction.
         otherwise: The operations to run if any check fails.
-        stop_at_first: Return the first refusal only.
+        stop_at_first: Whether to stop at the first refused operation and return only that refusal.
 
     Result: `TxnOk`. Refusals: `TxnFailed`, `TooManyOperations`, `TooDeep`, `Malformed`.
     """
@@ -461,11 +465,11 @@ class Tick(Plain):
     repeated tick changes nothing.
 
     Attributes:
-        limit: Maximum number of sessions and keys to expire. A session counts as one plus the
-            number of its keys. If any session or key is due, at least one expires, even if that
-            exceeds the limit. Sessions expire first: if a due session does not fit within the
-            limit, this command expires no key by its TTL. `TickOk.more` reports whether more
-            sessions or keys are due.
+        limit: Maximum number of sessions and keys to expire. Each session counts as one towards the
+            limit, and so does each key that the session locks or owns. If any session or key is
+            due, at least one expires, even if that exceeds the limit. Sessions expire before keys.
+            If the limit leaves a due session unexpired, keys with an expired TTL are also left for
+            a later `Tick`. `TickOk.more` reports whether more sessions or keys are due.
 
     Result: `TickOk`. Refusals: `Malformed`.
     """
@@ -475,7 +479,7 @@ class Tick(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class Rebase(Plain):
-    """Continue logical time from its current value, using the clock of a new proposer.
+    """Switch logical time to the clock of a new proposer, without a jump in logical time.
 
     A new leader must propose `Rebase` as its first command. Otherwise, a leader whose clock is
     ahead would expire sessions early, and a leader whose clock is behind would stop logical time.
@@ -614,7 +618,7 @@ class Unknown(Plain):
     Decoders return this command, so that every replica refuses such an entry in the same way.
 
     Attributes:
-        kind: The kind of the command, as far as the decoder could determine it.
+        kind: "command N" if the decoder could read the command's kind number N; otherwise "bytes".
         reason: The reason why the entry cannot be decoded.
 
     The store always refuses this command with `Unsupported`.

@@ -2,7 +2,8 @@
 
 The configuration is part of the state: only the `Configure` command changes it, and snapshots
 include it. Without this rule, replicas with different limits would compute different results from
-the same log. Local limits, such as those on watches, are arguments of the classes that they limit.
+the same log. Limits that affect only one replica, such as the number of watches, are constructor
+arguments of the class concerned.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import attrs
 from kvstore.acl.access import AclMode
 
 FEATURE_LEVEL: Final = 2
-"""The highest `feature_level` that this release supports; a higher one is refused.
+"""The highest `feature_level` that this release supports; a higher level is refused.
 
 Level 2 adds consecutive revisions (`counted_from`), `writes_reset_locks`, keys longer than 64 KiB,
 and transactions nested more than 32 levels deep.
@@ -46,43 +47,44 @@ class Config:
         key_size_max: Maximum size of a new key in UTF-8 bytes. The range is 1 to 65,536, or 1 to
             2**22 at feature level 2. Existing keys may be longer, and can still be read, changed
             and deleted. ZooKeeper and Consul state no limit; etcd limits only the request size.
-        value_size_max: Maximum size of a value in bytes; 0 to 2**30. Consul: 512 KiB, etcd: 1.5
-            MiB.
+        value_size_max: Maximum size of a value in bytes; 0 to 2**30. Consul's limit is 512 KiB, and
+            etcd's is 1.5 MiB.
         operations_max: Maximum number of operations and checks in a transaction, nested ones
-            included; 1 to 1,000,000. Consul and etcd: 128.
+            included; 1 to 1,000,000. The limit of Consul and etcd is 128.
         depth_max: Maximum nesting depth of transactions. The range is 1 to 32, or 1 to 128 at
-            feature level 2. etcd: 128.
-        session_ttl_min: Minimum session TTL in milliseconds; 1 or more. Consul: 10 s, etcd: 2 s
-            with its defaults.
-        session_ttl_max: Maximum session TTL in milliseconds; at least `session_ttl_min`. Consul: 24
-            h.
-        session_grace: A session expires after this multiple of its TTL without renewal; 1 to 10.
-            Consul: 2, etcd: 1.
+            feature level 2. etcd's limit is 128.
+        session_ttl_min: Minimum session TTL in milliseconds; 1 or more. Consul's minimum is 10 s,
+            and etcd's default minimum is 2 s.
+        session_ttl_max: Maximum session TTL in milliseconds; at least `session_ttl_min`. Consul's
+            maximum is 24 hours.
+        session_grace: A factor from 1 to 10. A session expires if it is not renewed for its TTL
+            multiplied by this factor. Consul uses 2, and etcd uses 1.
         session_keys_max: Maximum number of keys that one session may own or lock, which bounds the
             work of ending the session; 1 to 2**30.
-        lock_delay_max: Maximum lock delay in milliseconds; 0 or more. Consul: 60 s.
+        lock_delay_max: Maximum lock delay in milliseconds; 0 or more. Consul's maximum is 60 s.
         history_changes: Number of changes kept for historical reads, watches and `changes_since`.
             The store trims the history in batches, so the history may exceed this number by one
             eighth or by 1,024 changes, whichever is greater. None keeps all changes until a
             `Compact` command, as etcd does.
         history_age: Milliseconds of logical time after which a change may be discarded, even if
-            fewer than `history_changes` are kept; None for no age limit. etcd's periodic
-            compaction: an hour or more.
+            fewer than `history_changes` are kept; None for no age limit. For comparison, etcd's
+            periodic compaction retains an hour or more.
         separator: The character that splits a key into directories. It can be changed only while
             the store is empty.
         acl: Whether access control is enabled, and whether access is allowed when no rule applies.
         list_needs_right: Whether ranges and lists require the `list` permission on their prefix, in
-            addition to the `read` permission on each key. Consul: `enable_key_list_policy`.
+            addition to the `read` permission on each key. This option corresponds to Consul's
+            `enable_key_list_policy`.
         feature_level: The level that determines which features replicas may use (see
             `FEATURE_LEVEL`). Raise the level once every replica supports the new level. The level
             cannot be lowered.
         counted_from: If 0, a revision is the log index of a command. Otherwise revisions are
             consecutive numbers, as in etcd, and the first revision is `counted_from + 1` (etcd
-            corresponds to `counted_from=1`). A store that has already applied commands continues
-            from its applied index instead. This option requires feature level 2, and cannot be
-            changed once it is set.
-        writes_reset_locks: Whether a plain write resets the key's `lock_count` to 0, even while the
-            lock is held, as in Consul. Requires feature level 2.
+            corresponds to `counted_from=1`). If the option is set on a store that has already
+            applied commands, the revisions continue from the store's applied index instead. This
+            option requires feature level 2, and cannot be changed once it is set.
+        writes_reset_locks: Whether a `Put` resets the key's `lock_count` to 0, even while the lock
+            is held, as in Consul. Requires feature level 2.
 
     Raises:
         TypeError: A field has the wrong type; the message names the field.

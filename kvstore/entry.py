@@ -3,7 +3,7 @@
 Records are plain tuples. A tuple of strings, bytes and numbers is created three times as fast as an
 instance of the smallest class. The garbage collector also stops tracking such a tuple, so a million
 records cause no collection pause. The constants in this module name the positions of a record's
-fields. An `Entry` is built from a record only on request.
+fields. An `Entry` is built from a record only when a caller needs the entry.
 """
 
 from __future__ import annotations
@@ -110,13 +110,16 @@ def ttl_of(record: Record | None) -> int | None:
 
 
 def unlocked(lock_and_ttl: LockAndTtl) -> LockAndTtl | None:
-    """Return `lock_and_ttl` with the lock released; None if only default values remain."""
+    """Return `lock_and_ttl` with the lock released.
+
+    The result is None if all remaining fields have their default values.
+    """
     count, _, _, owner, ttl = lock_and_ttl
     return make_lock_and_ttl(count, "", 0, owner, ttl)
 
 
 def shared(record: Record | None) -> object:
-    """Return the fields of a record that are equal on every replica: all but the directory."""
+    """Return a record without its directory number, the only field that is local to a replica."""
     return None if record is None else record[:DIRECTORY]
 
 

@@ -1,8 +1,8 @@
 """The exceptions of this package. A call that raises one of them has changed nothing.
 
 Commands from a log never raise: they return a refusal (`kvstore.refusals`), which is the same on
-every replica. An exception means that the calling program made a mistake, or that a direct read
-cannot be served.
+every replica. An exception means that the calling program made a mistake, or that a direct read,
+such as `Store.get`, requested a revision that is not available.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class StaleIndex(KvstoreError):
 
 
 class CompactedRevision(KvstoreError):
-    """A direct read requested a revision that has been compacted.
+    """A read method, such as `Store.get`, was called with a revision that has been compacted.
 
     Attributes:
         revision: The requested revision.
@@ -41,7 +41,7 @@ class CompactedRevision(KvstoreError):
 
 
 class FutureRevision(KvstoreError):
-    """A direct read requested a revision that the store has not reached yet.
+    """A read method, such as `Store.get`, was called with a revision that does not exist yet.
 
     Attributes:
         revision: The requested revision.
@@ -67,7 +67,9 @@ class WatchExists(KvstoreError):
 
 
 class UnknownWatch(KvstoreError):
-    """No watch has this ID: it never existed, was cancelled, or has returned its final batch.
+    """No watch has this ID.
+
+    The watch never existed, was cancelled, or has already returned its final batch.
 
     Attributes:
         watch: The watch ID.
@@ -82,7 +84,7 @@ class TooManyWatches(KvstoreError):
     """A `Watches` hub has reached its limit on watches and blocking queries.
 
     Attributes:
-        limit: The maximum number of watches and waits.
+        limit: The maximum total number of watches and blocking queries.
     """
 
     def __init__(self, limit: int) -> None:

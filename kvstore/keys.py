@@ -33,7 +33,9 @@ VISIBLE: Final = "\x01"
 
 
 def first_of(low: str) -> str:
-    r"""Return the effective start of a selection: `low`, or `VISIBLE` if `low` is "".
+    r"""Return the first key that a range starting at `low` can select.
+
+    The result is `low`, except that "" becomes `VISIBLE`, so that hidden keys are excluded.
 
     >>> first_of(""), first_of("web/")
     ('\x01', 'web/')

@@ -122,12 +122,14 @@ class Held(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Delayed(Refusal):
-    """The last holder's session ended without unlocking, and its lock delay is still in effect.
+    """The lock cannot be acquired yet, because a lock delay is in effect.
+
+    The delay began when the previous holder's session ended without releasing the lock.
 
     Attributes:
         key: The key.
         until: Logical time in milliseconds from which the lock can be acquired.
-        now: Logical time of the refusal.
+        now: Logical time in milliseconds at which the command was refused.
     """
 
     code = "delayed"
@@ -212,7 +214,8 @@ class CheckFailed(Refusal):
     """A `Check` operation in a transaction's branch failed.
 
     Attributes:
-        key: The first key that did not pass, or the start of the selection if it has no keys.
+        key: The first key that failed the check. If the check selected no keys, this is the start
+            of the selected range.
         current: The current entry, or None if the key is absent.
     """
 
@@ -399,7 +402,7 @@ class Malformed(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Unsupported(Refusal):
-    """The store does not recognise this command, or its feature level does not allow it yet.
+    """The store does not recognise this command, or `Config.feature_level` is too low for it.
 
     Attributes:
         kind: The command's kind.

@@ -92,7 +92,9 @@ class TouchOk:
 
 @attrs.frozen
 class Fencing:
-    """A fencing token for a protected resource: a greater `revision` means a later holder.
+    """A fencing token, which a lock holder presents to the resource that the lock protects.
+
+    Of two tokens for one lock, the token with the greater `revision` belongs to the later holder.
 
     Attributes:
         key: The key of the lock.
@@ -209,14 +211,15 @@ class RangeOk:
         next: The last key returned, if a limit truncated a result sorted by key; otherwise None.
             Pass it as `after` to continue.
         more: Whether a limit truncated the result.
-        index: The index for a blocking query: at least the revision of the last change in the
-            selection, and lower than the revision of any later change.
+        index: The index to pass to a blocking query that waits for the selected keys to change. The
+            index is at least the revision of the last change to those keys, and is lower than the
+            revision of any future change.
         revision: The revision that was read.
         filtered: Whether keys that the actor may not read were omitted; always false for the
             anonymous actor. Like Consul's header X-Consul-Results-Filtered-By-ACLs, this flag
             reveals that such keys exist.
-        deleted: The keys that `include_deleted_since` requested, in order, each with the index of
-            its deletion.
+        deleted: The keys that were deleted after the revision `include_deleted_since`, in order,
+            each with the index of its deletion.
         expiries: The keys with a TTL, each with the logical time at which it will be deleted.
     """
 
@@ -252,7 +255,7 @@ class CountOk:
         count: The number of keys that the actor may read.
         index: The index for a blocking query, as in `RangeOk`.
         revision: The revision that was read.
-        filtered: As in `RangeOk`.
+        filtered: Whether keys that the actor may not read were omitted, as in `RangeOk`.
     """
 
     count: int
@@ -271,7 +274,7 @@ class KeysOk:
             to continue.
         index: The index for a blocking query, as in `RangeOk`.
         revision: The revision that was read.
-        filtered: As in `RangeOk`.
+        filtered: Whether keys that the actor may not read were omitted, as in `RangeOk`.
     """
 
     names: tuple[str, ...]
@@ -286,7 +289,7 @@ class TxnOk:
     """A transaction was applied. The result is truthy only if the `when` checks passed.
 
     Attributes:
-        branch: Whether the checks passed and `then` was run; False for `otherwise`.
+        branch: True if the `when` checks passed and `then` was run; False if `otherwise` was run.
         results: The result of each operation of the executed branch, in order.
     """
 
@@ -315,8 +318,8 @@ class RenewOk:
     """Sessions were renewed.
 
     Attributes:
-        deadlines: The ID of each known session, in request order, with its new deadline in
-            milliseconds of logical time, or None if it has no TTL.
+        deadlines: A (session ID, new deadline) pair for each renewed session, in request order. The
+            deadline is in milliseconds of logical time, or is None if the session has no TTL.
         missing: The IDs of sessions that do not exist or have ended.
     """
 
@@ -367,7 +370,7 @@ class RebaseOk:
 
 @attrs.frozen
 class CompactOk:
-    """The history below the floor was discarded.
+    """The history before the revision `floor` was discarded.
 
     Attributes:
         floor: The oldest revision that can be read.
@@ -399,7 +402,7 @@ class AnswerTooLarge(Ok):
     """The command succeeded, but its result exceeded `answer_max` and was omitted.
 
     Attributes:
-        limit: The `answer_max` of the call.
+        limit: The maximum result size in bytes, as passed in `answer_max`.
     """
 
     limit: int

@@ -368,7 +368,7 @@ class Store:
         after: str | None = None,
         revision: int | None = None,
     ) -> KeysOk:
-        """Return the names under a prefix, grouped at a separator.
+        """List the keys under a prefix, truncating each after the next separator, as `Keys` does.
 
         This method raises the same exceptions as `range`.
 
@@ -474,7 +474,10 @@ class Store:
 
     @property
     def next_tick(self) -> int | None:
-        """The `now` at which to propose the next `Tick`; None if no session or key has a TTL."""
+        """The time on the proposer's clock at which to propose the next `Tick`, in milliseconds.
+
+        The value is None if no session or key has a TTL.
+        """
         deadline = self._state.next_deadline()
         return None if deadline is None else max(0, deadline - self._state.offset)
 
@@ -582,7 +585,8 @@ class Store:
         command is applied to this store before `finish` is called, `finish` raises.
 
         Raises:
-            ImportRefused: The header is not a view's header, or does not continue from this store.
+            ImportRefused: The header is not a view's header, or the export cannot be applied to
+                this store's current state.
         """
         if since is None:
             raise ImportRefused(
@@ -656,8 +660,8 @@ class StoreImporter:
     """Builds a store from the rows of a view.
 
     Args:
-        source: Builds a state from the rows.
-        make: Builds a store from the state.
+        source: The importer that builds a state from the rows.
+        make: A function that builds a store from that state.
     """
 
     _source: Importer | Continuation

@@ -1,9 +1,9 @@
 """Access control: the replicated policies, roles and tokens, and authorisation based on them.
 
-This module holds the three tables and the permission that each store operation requires. Access is
-decided when a command is applied, using the tables at that point in the log. A command is therefore
-refused if an earlier log entry removed its token. Consul decides before it proposes a command, so
-Consul may still apply such a command.
+This module holds the tables of policies, roles and tokens, and defines the permission that each
+store operation requires. Access is decided when a command is applied, using the tables at that
+point in the log. A command is therefore refused if an earlier log entry removed its token. Consul
+decides before it proposes a command, so Consul may still apply such a command.
 
 An unknown or expired token is denied, regardless of the default policy. Commands without an actor
 use the anonymous token, which has no rules until you replace it with `SetToken`.
@@ -52,7 +52,8 @@ class Right:
     Attributes:
         resource: The kind of resource, such as `key`.
         level: The minimum level required.
-        whole: Whether the permission is required on every key of a range, not only on the label.
+        whole: Whether the operation requires the permission on every key of a range, rather than on
+            a single key or resource name.
     """
 
     resource: str
@@ -194,7 +195,9 @@ class Acl:
         end: str | None = None,
         now: int = 0,
     ) -> Decision:
-        """Return whether an actor may perform an operation, and the rule and policy that apply.
+        """Decide whether an actor may perform an operation.
+
+        The returned decision also names the rule and the policy that apply.
 
         Args:
             actor: An accessor ID; None is the anonymous token.
@@ -230,8 +233,8 @@ class Acl:
     def problem(self, value: Policy | Role | Token) -> str | None:
         """Return the reason why a policy, role or token cannot be set, or None if it can be.
 
-        A policy must not have the reserved name. The policies and roles that the value refers to
-        must exist. Two tokens must not share a secret.
+        A policy must not have the name of the built-in management policy. The policies and roles
+        that `value` refers to must exist. Two tokens must not share a secret.
         """
         if isinstance(value, Policy):
             reserved = value.name == GLOBAL_MANAGEMENT
@@ -270,7 +273,10 @@ class Acl:
             self._by_secret[token.secret] = token.accessor
 
     def drop_policy(self, name: str) -> bool:
-        """Remove a policy; return whether it was removed. Tokens and roles still name it."""
+        """Remove a policy, and return whether the policy was removed.
+
+        Tokens and roles keep their references to the removed policy.
+        """
         self._authorizers = {}
         return name != GLOBAL_MANAGEMENT and self._policies.discard(name) is not None
 
@@ -289,10 +295,13 @@ class Acl:
         return True
 
     def load(self, policies: list[Policy], roles: list[Role], tokens: list[Token]) -> None:
-        """Replace all three tables from a snapshot, which may contain dangling references.
+        """Replace all policies, roles and tokens with the values from a snapshot.
+
+        A role or token may refer to a policy or role that does not exist.
 
         Raises:
-            ValueError: Two values share a name or a secret, or a policy has the reserved name.
+            ValueError: A policy name, role name, token accessor ID or token secret occurs twice, or
+                a custom policy has the management policy's name.
         """
         loaded = Acl(self._mode)
         for policy in policies:

@@ -1,9 +1,10 @@
 """The combined permissions of a set of policies, compiled for fast decisions.
 
-This module defines the precedence of rules. An exact rule overrides any prefix rule. Among prefix
-rules, the rule with the longest matching prefix applies, regardless of its level. Among rules for
-the same label, the precedence from highest to lowest is deny, write, list, read. The order of
-policies and rules does not affect a decision. Tokens and their expiry are handled in access.py.
+A label is the name of a resource, such as a key. This module defines the precedence of rules. An
+exact rule overrides any prefix rule. Among prefix rules, the rule with the longest matching prefix
+applies, regardless of its level. Among rules for the same label, the precedence from highest to
+lowest is deny, write, list, read. The order of policies and rules does not affect a decision.
+Tokens and their expiry are handled in access.py.
 
 Rules are stored in a dict by label, together with the prefix lengths in descending order. To find a
 rule, the authorizer looks up the label truncated to each of those lengths, instead of walking a
@@ -128,7 +129,9 @@ class _Table:
         return found
 
     def find_range(self, start: str, end: str | None, level: int) -> _Grant | None:
-        """Return the deciding rule for the labels from `start` to `end` (exclusive, or None).
+        """Return the rule that decides access to the range of labels from `start` to `end`.
+
+        `end` is exclusive, and None means no upper bound.
 
         The result is a rule that covers part of the range and grants less than `level`, if such a
         rule exists. Otherwise, the result is the longest prefix rule that covers the whole range,
@@ -154,7 +157,7 @@ class _Table:
         return covering
 
     def reach(self) -> list[tuple[str, str | None]]:
-        """Return sorted, disjoint ranges that contain every label on which a rule grants access."""
+        """Return sorted, disjoint ranges that cover every label that some rule makes readable."""
         found: list[tuple[str, str | None]] = []
         readable = [(label, prefix_end(label)) for label in self._granting(self._prefixes)]
         # A key has no NUL after its first character, so this is the smallest string above the
@@ -271,8 +274,9 @@ class Authorizer:
         """Return whether a level is granted on every key of a range, with the reason.
 
         The longest prefix rule that covers the whole range must grant the level; if there is no
-        such rule, the default policy must. In addition, no rule within the range may grant less,
-        even a rule for a key that does not exist. Exact rules alone never grant access to a range.
+        such rule, the default policy must grant the level. In addition, access is denied if any
+        rule within the range grants a lower level, even if that rule's key does not exist. Exact
+        rules alone never grant access to a range.
 
         Args:
             start: The first key of the range.
@@ -302,7 +306,10 @@ class Authorizer:
 
 
 def _merge(policies: Iterable[Policy]) -> dict[tuple[str, bool], dict[str, _Grant]]:
-    """Return the rule that applies to each label, grouped by resource and by exact or prefix."""
+    """Merge the policies' rules, keeping the rule with the highest precedence for each label.
+
+    The result is grouped by resource, and exact rules are separate from prefix rules.
+    """
     merged: dict[tuple[str, bool], dict[str, _Grant]] = {}
 
     def add(resource: str, level: Level, rule: Rule, policy: str) -> None:

@@ -96,7 +96,10 @@ class Reader:
         return items
 
     def error(self, what: str, offset: int | None = None) -> RulesError:
-        """Return an error at an offset, by default the reader's current offset."""
+        """Return a `RulesError` with the message `what` and the line and column of `offset`.
+
+        `offset` defaults to the reader's current position in the document.
+        """
         at = self._offset if offset is None else offset
         before = self._text[:at]
         return RulesError(what, before.count("\n") + 1, at - before.rfind("\n"))
@@ -230,7 +233,11 @@ class Reader:
         raise self.error(f"{digits:.40} is not a number", offset)
 
     def _heredoc(self) -> str:
-        """Read the lines from `<<NAME` to `NAME`; `<<-` strips the closing line's indent."""
+        """Read a heredoc string, which consists of the lines between `<<NAME` and `NAME`.
+
+        With `<<-NAME`, the indentation of the closing line is removed from all lines, provided that
+        every line begins with that indentation.
+        """
         offset = self._offset
         head = _HEREDOC.match(self._text, offset)
         if head is None:
@@ -265,7 +272,10 @@ class Reader:
         return "".join(parts)
 
     def _end_of_braces(self, at: int) -> int:
-        """Return the offset after the brace that closes `${`, or the length of the text."""
+        """Return the offset after the brace that closes `${`.
+
+        If the closing brace is missing, return the length of the text.
+        """
         depth = 1
         for found in _BRACE.finditer(self._text, at):
             depth += {"{": 1, "}": -1}.get(found.group(), 0)

@@ -58,7 +58,9 @@ def parse_rules(text: str, *, legacy: bool = False) -> tuple[Rule, ...]:
 
 
 def read_items(text: str, depth_max: int = DEPTH_MAX) -> tuple[Item, ...]:
-    """Parse a document into names and values, for callers with a different rule schema.
+    """Parse a document into names and values, without interpreting them as rules.
+
+    Use this function to parse a rule language other than the store's.
 
     Raises:
         RulesError: The text is neither HCL nor JSON.
@@ -107,7 +109,7 @@ def _rules(reader: Reader, items: tuple[Item, ...], *, legacy: bool) -> Iterator
 
 
 def _labelled(reader: Reader, resource: str, label: Item, *, prefix: bool) -> Rule:
-    """Return the rule for one label."""
+    """Build the `Rule` for one labelled block, such as `key "web/" { policy = "read" }`."""
     levels: dict[str, Level] = {}
     for item in _object(reader, label):
         if item.name != "policy" and (item.name, resource) != ("intentions", "service"):

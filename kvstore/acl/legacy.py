@@ -1,4 +1,4 @@
-"""Legacy ACLs (2014 to Consul 1.11), in which the ID of an entry is also its secret.
+"""Legacy ACLs (2014 to Consul 1.11), in which the ID of an ACL entry is also its secret.
 
 This module converts such an entry to a token of the current model. Each `key "web/"` becomes a
 prefix rule. For a `client` entry, the entry's rules apply, and the default policy applies where no

@@ -104,7 +104,8 @@ class Rule:
             bytes. It is empty for resources without labels.
         level: The access level. `LIST` is valid only for keys.
         prefix: Whether the rule covers every label that begins with `label`.
-        intentions: The access level on a service's intentions, or None to derive it from `level`.
+        intentions: For a `service` rule, the access level on the service's intentions (Consul's
+            rules for connections between services). None derives this access level from `level`.
 
     Raises:
         TypeError: A field has the wrong type.
@@ -180,8 +181,8 @@ class Policy:
     Attributes:
         name: The name that tokens, roles and decisions use for the policy; 1 to `NAME_SIZE_MAX`
             bytes.
-        rules: At most `RULES_MAX` rules. Rules for the same label have the same precedence as rules
-            of different policies (see `kvstore.acl.authorizer`).
+        rules: At most `RULES_MAX` rules. Several rules for the same label are merged as if they
+            came from different policies (see `kvstore.acl.authorizer`).
         description: A human-readable description.
     """
 
@@ -216,7 +217,8 @@ class Token:
         policies: Names of policies, at most `LINKS_MAX`. The name of a policy that does not exist
             has no effect.
         roles: Names of roles, with the same limit and behaviour as `policies`.
-        rules: Inline rules, as tokens had before Consul 1.4.
+        rules: Rules that are attached directly to the token instead of to a policy, as in Consul
+            before 1.4.
         management: Whether everything is granted regardless of rules, like the `management` token
             type before Consul 1.4.
         expires: Logical time in milliseconds at which the token expires, or None.

@@ -50,7 +50,7 @@ def unknown(_state: State, command: Unknown) -> Refusal:
 
 
 def rebase(state: State, _command: Rebase) -> RebaseOk | Refusal:
-    """Continue logical time with the clock of a new proposer."""
+    """Set the clock offset so that logical time continues with a new proposer's clock."""
     if state.now is None:
         return Malformed("now", "is missing")
     state.offset = state.clock - state.now
@@ -140,7 +140,11 @@ def drop_token(state: State, command: DropToken) -> Ok | Refusal:
 def _set(
     state: State, field: str, value: ValueT, wanted: type[ValueT], write: Callable[[ValueT], None]
 ) -> Ok | Refusal:
-    """Write a policy, role or token, unless it conflicts with the existing tables."""
+    """Store a policy, role or token by calling `write`, or return a refusal.
+
+    The command is refused if `value` has the wrong type, the actor lacks permission, or
+    `Acl.problem` reports a conflict.
+    """
     if type(value) is not wanted:
         return Malformed(field, f"must be a {wanted.__name__}")
     if (refusal := state.denied(f"set_{field}", "")) is not None:

@@ -71,11 +71,11 @@ def answer_size(result: Result, limit: int) -> int:
 
 
 def within(result: Result, answer_max: int) -> Result:
-    """Return a result if it fits into `answer_max` bytes, else `AnswerTooLarge`.
+    """Return `result` if its size is at most `answer_max` bytes; otherwise `AnswerTooLarge`.
 
     An oversized refusal is shortened instead, because the client must learn that the command
-    failed. A single refusal is replaced by a `TooLarge` that names the original code. A `TxnFailed`
-    is truncated to its first errors.
+    failed. A `TxnFailed` is truncated to its first errors. Any other refusal is replaced by a
+    `TooLarge` that contains the `code` of the original refusal.
     """
     if not isinstance(result, Refusal):
         fits = answer_size(result, answer_max) <= answer_max

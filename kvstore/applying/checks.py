@@ -57,7 +57,7 @@ _OPERANDS: Final[dict[str, type]] = {
 
 
 def check(writer: Writer, command: Check) -> CheckOk | Refusal:
-    """Compare a key, or every key of a selection."""
+    """Run a `Check`: compare a field of one key, or of all selected keys, with the operand."""
     state = writer.state
     if (refusal := _comparison_fault(command)) is not None:
         return refusal

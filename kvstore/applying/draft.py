@@ -94,7 +94,10 @@ class Draft:
         return expires
 
     def expires(self, record: Record) -> int | None:
-        """Return the expiry time of a current record's key, or None if it has no TTL."""
+        """Return the time at which a key expires, or None if the key has no TTL.
+
+        `record` must be the key's current record, not a record from the history.
+        """
         if ttl_of(record) is None:
             return None
         return self._rearmed.get(record[KEY]) or self.state.expires(record)
@@ -110,7 +113,7 @@ class Draft:
         return None
 
     def past(self, key: str, revision: int) -> Record | None:
-        """Return the record of a key at a revision before the draft."""
+        """Return a key's record at `revision`, ignoring the draft's uncommitted writes."""
         tree = self.state.tree
         if key not in self._before:
             return tree.past(key, revision)
@@ -119,7 +122,7 @@ class Draft:
         return tree.history.past(before, link, revision)
 
     def past_between(self, low: str, high: str | None, revision: int) -> list[Record]:
-        """Return the records of a range at a revision before the draft, in order."""
+        """Return a range's records at `revision` in key order, ignoring the draft's writes."""
         tree = self.state.tree
         low = first_of(low)
         written = [key for key in self._before if key >= low and (high is None or key < high)]
@@ -128,7 +131,10 @@ class Draft:
         return [record for record in found if record is not None]
 
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
-        """Return the keys in a range deleted after `since`, in order, with their revisions."""
+        """Return (key, deletion revision) for each key in a range deleted after `since`.
+
+        The pairs are in key order.
+        """
         state = self.state
         records = state.tree.records
         low = first_of(low)
@@ -147,7 +153,11 @@ class Draft:
         return revision >= self.state.tree.revision
 
     def index_to_wait(self, index: int) -> int:
-        """Return the index for a blocking query; `State.newest` if the draft has any writes."""
+        """Return the index that a read reports for use in a later blocking query.
+
+        The result is `State.newest` if the draft has any writes, and `State.index_to_wait(index)`
+        otherwise.
+        """
         return self.state.newest if self._before else self.state.index_to_wait(index)
 
     def force(self, key: str) -> None:
@@ -209,11 +219,11 @@ class Draft:
         self._causes[key] = cause
 
     def _is_same(self, key: str, before: Record, after: Record) -> bool:
-        """Return whether a key has no net change, so that its revision and version can stay.
+        """Return whether the draft left a key unchanged, so that no change has to be recorded.
 
-        If `Config.counted_from` is set, the result is always False. The new revision is then
-        returned to a client, so a change must be recorded to prevent that revision from being
-        reused.
+        If `Config.counted_from` is set, the result is always False. In that mode, the client
+        receives the transaction's new revision number. Recording a change prevents a later command
+        from receiving the same number.
         """
         return not (self.state.counted_from or key in self._forced) and (
             before[CREATE_REVISION] == after[CREATE_REVISION]
@@ -228,7 +238,7 @@ Writer: TypeAlias = State | Draft
 
 
 def entry_of(writer: Writer, record: Record | None) -> Entry | None:
-    """Return the entry of a current record."""
+    """Convert a key's current record to an `Entry` that includes the key's expiry time."""
     return None if record is None else make_entry(record, writer.expires(record))
 
 

@@ -28,7 +28,10 @@ _WRITTEN_BITS_MAX = 128
 
 
 def first_refusal(*outcomes: Refusal | None) -> Refusal | None:
-    """Return the first refusal among the outcomes, or None. `or` would skip a falsy refusal."""
+    """Return the first argument that is a refusal, or None if all arguments are None.
+
+    The `or` operator cannot be used for this purpose, because refusals are falsy.
+    """
     for outcome in outcomes:
         if outcome is not None:
             return outcome
@@ -131,7 +134,10 @@ def switch_fault(field: str, value: object) -> Refusal | None:
 
 
 def texts_fault(field: str, texts: object, limit: int, items: int = ITEMS_MAX) -> Refusal | None:
-    """Return a refusal unless `texts` is a tuple of strings within the size limits."""
+    """Return a refusal unless `texts` is a tuple of at most `items` strings.
+
+    Each string must have at most `limit` bytes.
+    """
     if type(texts) is not tuple:
         return Malformed(field, f"must be a tuple, not {type(texts).__name__}")
     if len(texts) > items:
@@ -143,9 +149,11 @@ def texts_fault(field: str, texts: object, limit: int, items: int = ITEMS_MAX) -
 
 
 def selection(prefix: str | None, start: str | None, end: str | None) -> Bounds | Refusal:
-    """Return the range that these fields select, or a refusal if they are malformed.
+    """Return the key range that is selected either by `prefix` or by `start` and `end`.
 
-    An end that is not above the start is allowed, and selects nothing.
+    If the arguments are invalid, return a refusal.
+
+    If `end` is less than or equal to `start`, the range is valid and empty.
     """
     if prefix is not None:
         if start is not None or end is not None:

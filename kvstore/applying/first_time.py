@@ -2,8 +2,8 @@
 
 A new store's logical time is 0, and such a TTL counts from 0. That is correct for a test whose
 virtual clock starts at 0. With a real clock, the first `Tick` would expire the key immediately, so
-this module warns and restarts the TTL. Commands that come with a log index are not affected, so
-replicas stay identical.
+this module emits a warning and restarts the TTL when the first `now` arrives. Commands that come
+with a log index are not affected, so replicas stay identical.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ UNIX_TIME_MIN: Final = 10**12
 
 
 class FirstTime:
-    """Tracks a store until the first command that carries `now`."""
+    """Detects and corrects TTLs that are set before the store has received any `now`."""
 
     def __init__(self) -> None:
         self._has_warned = False
@@ -36,7 +36,11 @@ class FirstTime:
             )
 
     def arrive(self, state: State, command: Command, now: int) -> None:
-        """If `now` is Unix time, make the TTLs that were set without a time count from `now`."""
+        """Handle the first command that has a `now`.
+
+        If `check` has warned and `now` is large enough to be a Unix timestamp, restart the existing
+        TTLs from `now`. A `Rebase` command restarts no TTL.
+        """
         if self._has_warned and now >= UNIX_TIME_MIN and type(command) is not Rebase:
             for deadlines in (state.deadlines, state.sessions.deadlines):
                 for name in list(deadlines.table):

@@ -316,7 +316,10 @@ def _write(
     *,
     force: bool = False,
 ) -> tuple[Record, int | None] | Refusal:
-    """Write a key unless that exceeds a limit; return the key's record and expiry time."""
+    """Write a key, and return the key's record and expiry time.
+
+    If the write would exceed a quota or a session's key limit, return a refusal instead.
+    """
     before = None if old is None else old[LOCK_AND_TTL]
     changed = (
         force or old is None or value != old[VALUE] or flags != old[FLAGS] or lock_and_ttl != before
@@ -349,7 +352,7 @@ def _mismatch(writer: Writer, command: Put | Delete, old: Record | None) -> Refu
 def _rebound(
     state: State, lock_and_ttl: LockAndTtl | None, owner: str | Keep | None, ttl: int | Keep | None
 ) -> LockAndTtl | Refusal | None:
-    """Return a key's lock and TTL fields with a new owner or TTL, or a refusal."""
+    """Return `lock_and_ttl` updated with `owner` and `ttl`; a refusal if either is invalid."""
     count, holder, since, old_owner, old_ttl = lock_and_ttl or NO_LOCK_AND_TTL
     if owner is KEEP:
         owner = old_owner
@@ -404,7 +407,7 @@ def _keep_fault(command: Create) -> Refusal | None:
 def _next_name(state: State, command: Create) -> tuple[str, int] | Refusal:
     """Return the next unused sequential key and its number, or a refusal if access is denied.
 
-    Complexity: O(existing keys that are skipped because clients wrote them directly).
+    Complexity: O(skipped numbers). A number is skipped if a key with that number already exists.
     """
     if command.sequence == "revision":
         return f"{command.key}{state.index:020d}", state.index

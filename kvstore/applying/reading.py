@@ -1,4 +1,4 @@
-"""Reads of one key, of a selection, and of grouped names, at current or past revisions.
+"""The read commands `Get`, `Range`, `Count` and `Keys`, at current or past revisions.
 
 Each read is a function that takes a writer and a command, as in operations.py, and changes nothing.
 If the actor may not read a key, `Get` is refused and selections omit the key. The result's
@@ -148,8 +148,8 @@ class _Source:
         readable: The authorizer that filters out unreadable keys; None if all keys are readable.
         revision: The revision that is read.
         index: The index for a blocking query on the selection.
-        keys: The keys to read from, in order. If no keys are filtered out, this set may also
-            include keys outside the selection.
+        keys: A sorted set that contains the selected keys. If `readable` is None, the set may also
+            contain keys outside `bounds`.
         filtered: Whether unreadable keys were omitted; always false for the anonymous actor.
         is_now: Whether the current revision is read, rather than a past one.
     """
@@ -230,7 +230,7 @@ def _open(writer: Writer, command: Range | Count | Keys) -> _Source | Refusal:
 
 
 def refusal_of(state: State, command: Range | Count | Keys) -> Refusal | None:
-    """Return the refusal that reading a selection would cause, or None, without reading it."""
+    """Validate a read command without reading any key; return a refusal, or None if valid."""
     allowed = _allowed(state, command)
     return allowed if isinstance(allowed, Refusal) else None
 
@@ -350,7 +350,7 @@ def _filter_and_sort(records: list[Record], command: Range) -> list[Record]:
 
 
 def _cut(records: list[Record], command: Range) -> tuple[list[Record], bool]:
-    """Return the records that fit within the limits, and whether any were omitted."""
+    """Apply the command's `limit` and `max_bytes`; return (records, whether truncated)."""
     limit, max_bytes = command.limit, command.max_bytes
     fit = len(records) if limit is None else min(limit, len(records))
     if max_bytes is not None:
@@ -366,7 +366,7 @@ def _cut(records: list[Record], command: Range) -> tuple[list[Record], bool]:
 
 
 def _deleted(writer: Writer, source: _Source, since: int) -> tuple[tuple[str, int], ...]:
-    """Return the keys in a range that were deleted after `since`, with their revisions."""
+    """Return (key, deletion revision) for each selected key that was deleted after `since`."""
     found = writer.deleted_between(*source.bounds, since)
     if source.readable is not None:
         allowed = set(source.readable.filter_keys(key for key, _ in found))
@@ -380,7 +380,9 @@ def _deleted(writer: Writer, source: _Source, since: int) -> tuple[tuple[str, in
 def _fold(
     keys: OrderedKeys, bounds: Bounds, prefix: str, separator: str, limit: int | None
 ) -> list[str]:
-    """Return the first `limit` grouped names for the keys of a range.
+    """Return the first `limit` names that `Keys` lists for a range.
+
+    A name is either a key, or a group: the common prefix of keys up to the next separator.
 
     The keys within a group are not visited: the search continues at the first key after the group.
 
@@ -408,20 +410,26 @@ def _fold(
 
 
 def _name(key: str, prefix: str, separator: str) -> str:
-    """Return the name under which a key is listed: the key itself, or its group."""
+    """Return `key` truncated after the first separator that follows `prefix`, if there is one."""
     cut = key.find(separator, len(prefix)) if separator else -1
     return key if cut < 0 else key[: cut + len(separator)]
 
 
 def _behind_name(after: str, prefix: str, separator: str) -> str | None:
-    """Return the smallest string whose group name sorts after the arbitrary string `after`."""
+    """Return the key at which a `Keys` listing resumes after the string `after`.
+
+    If `after` lies inside a group of keys, the listing resumes after the whole group.
+    """
     if after.startswith(prefix):
         after = _name(after, prefix, separator)
     return _beyond(after, prefix, separator)
 
 
 def _beyond(name: str, prefix: str, separator: str) -> str | None:
-    """Return the smallest string above a name and the keys in its group, or None."""
+    """Return the smallest string that sorts after `name` and after all keys grouped under it.
+
+    The result is None if no such string exists.
+    """
     if separator and name.endswith(separator) and len(name) >= len(prefix) + len(separator):
         return prefix_end(name)
     return name + "\0" if name else name

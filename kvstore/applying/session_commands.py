@@ -152,7 +152,7 @@ def _end(state: State, ids: Sequence[str], keys: Sequence[str] = ()) -> CloseOk:
 
 
 def _free_key(draft: Draft, session: Session, key: str, delays: dict[str, int]) -> bool | None:
-    """Release or delete a key of an ending session.
+    """Release or delete a key that is locked or owned by a session that is ending.
 
     Return True if the key was released, False if it was deleted, and None if it is absent.
     """

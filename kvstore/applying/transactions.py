@@ -1,8 +1,8 @@
 """Transactions: checks that choose a branch, then operations that apply atomically.
 
-The branches of all levels are chosen first, against the state before the transaction (as in etcd).
-Each operation then sees the effects of earlier ones, and every refusal is returned with its
-position (as in Consul).
+The branches of a transaction and of all its nested transactions are chosen first, against the state
+before the transaction (as in etcd). Each operation then sees the effects of earlier ones, and every
+refusal is returned with its position (as in Consul).
 
 Source: etcd server/etcdserver/txn/txn.go; Consul agent/consul/state/txn.go.
 """
@@ -135,7 +135,7 @@ class _Run:
         return branch, planned
 
     def execute(self, branch: str, planned: Sequence[Any], path: Path) -> TxnOk:
-        """Run the operations of a plan, and collect their refusals."""
+        """Run the operations that `plan` selected, and add their refusals to `errors`."""
         draft = self.draft
         results: list[Success] = []
         result: Result
@@ -164,9 +164,9 @@ class _Run:
 def _shape_fault(state: State, command: Txn) -> Refusal:
     """Return the refusal for a transaction that `_room_left` rejects.
 
-    Levels are checked breadth-first, and the check stops at the configured limits. Without this
-    bound, a transaction that contains the same nested object several times at each level would take
-    little memory but exponential time to visit.
+    Nested transactions are checked breadth-first, and the check stops at the configured limits.
+    Without this bound, a transaction that contains the same nested object several times at each
+    level would take little memory but exponential time to visit.
     """
     config = state.config
     limit, levels = config.operations_max, config.depth_max
@@ -192,7 +192,10 @@ def _shape_fault(state: State, command: Txn) -> Refusal:
 
 
 def _room_left(command: Txn, room: int, levels: int) -> int:
-    """Return `room` minus the number of operations and checks; -1 if `command` is invalid.
+    """Return `room` minus the number of operations and checks in `command`.
+
+    The result is -1 if the transaction is malformed, has more than `room` operations and checks, or
+    is nested more than `levels` deep.
 
     This check is fast because it does not track the positions of operations. `_shape_fault` builds
     the refusal.
@@ -223,7 +226,10 @@ def _room_left(command: Txn, room: int, levels: int) -> int:
 
 
 def _look_into(path: Path, command: Txn, errors: list[TxnError]) -> Iterator[tuple[Path, Txn]]:
-    """Yield the directly nested transactions, and append invalid items to `errors`."""
+    """Yield the transactions that are nested directly in `command`, each with its path.
+
+    For each check or operation of an invalid type, append a `TxnError` to `errors`.
+    """
     for place, condition in enumerate(command.when):
         if type(condition) is not Check:
             errors.append(TxnError((*path, "when", place), _NO_CHECK))

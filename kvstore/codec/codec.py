@@ -6,10 +6,10 @@ actor (for commands only), and the fields. Equal commands encode to the same byt
 and decoding check types. The store checks values, and returns a refusal for an invalid one.
 
 Invalid bytes raise `DecodeError` and no other exception, and decoding uses memory in proportion to
-the input size. A log entry is committed even if this release cannot decode it. `read_command`
-therefore returns `Unknown` instead of raising, and the store refuses that command. An error message
-may name a type, a version or a kind number, but never quotes a decoded field. Formatting a field
-could fail, and the output differs between versions of Python.
+the input size. A committed log entry must be applied even if this release cannot decode the entry.
+`read_command` therefore returns `Unknown` instead of raising, and the store refuses that command.
+An error message may name a type, a version or a kind number, but never quotes a decoded field.
+Formatting a field could fail, and the output differs between versions of Python.
 
 Kind numbers and field orders are never reused or changed. A new field is appended with a default,
 and a new command gets a new number. A reader rejects fields and kinds that it does not know.
@@ -83,8 +83,8 @@ def decode_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal
         size_max: Maximum size of `data`, in bytes.
 
     Raises:
-        DecodeError: `too-large`, `malformed`, `truncated`, `unsupported`, `bad-field` or
-            `too-deep`.
+        DecodeError: `data` cannot be decoded. The reason is `too-large`, `malformed`, `truncated`,
+            `unsupported`, `bad-field` or `too-deep`.
     """
     message = _message(data, size_max)
     if len(message) < 4:
@@ -149,8 +149,8 @@ def decode_result(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Result:
         size_max: Maximum size of `data`, in bytes.
 
     Raises:
-        DecodeError: `too-large`, `malformed`, `truncated`, `unsupported`, `bad-field` or
-            `too-deep`.
+        DecodeError: `data` cannot be decoded. The reason is `too-large`, `malformed`, `truncated`,
+            `unsupported`, `bad-field` or `too-deep`.
     """
     message = _message(data, size_max)
     if len(message) < 2:

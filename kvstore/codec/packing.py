@@ -2,8 +2,8 @@
 
 This module bounds the cost of decoding a malicious message. Arrays are short and never contain maps
 or extensions. A list of arbitrary length is encoded as a binary string of its concatenated
-elements, so no header can reserve memory for elements that are not present. This module does not
-interpret the values.
+elements. A forged array length therefore cannot make the decoder allocate memory for missing
+elements. This module does not interpret the values.
 """
 
 from __future__ import annotations
@@ -71,10 +71,10 @@ def unpack_list(data: bytes) -> list[Any]:
 
 
 def unpack_head(data: bytes, count: int) -> list[Any]:
-    """Return up to `count` leading values of an array, stopping at the first container.
+    """Return at most `count` leading values of an array, stopping at a nested array or map.
 
-    The remaining bytes are not read. Reading them could fail on only some replicas, because limits
-    such as the nesting depth differ between builds of msgpack.
+    The remaining bytes are not read. Decoding those bytes could succeed on one replica and fail on
+    another, because limits such as the nesting depth differ between builds of msgpack.
     """
     if data[:1] == b"\xdc":
         length, values = int.from_bytes(data[1:3], "big"), data[3:]

@@ -14,7 +14,7 @@ _LOCK_AND_TTL_SHAPES: Final = frozenset({(int, str, int, str, int), (int, str, i
 
 
 def is_record(fields: object) -> bool:
-    """Return whether `fields` is a record without its directory."""
+    """Return whether `fields` has the field types of a record, without the directory number."""
     if type(fields) is not tuple or len(fields) != DIRECTORY:
         return False
     key, value, flags, created, modified, version, lock_and_ttl, sequence = fields

@@ -99,7 +99,10 @@ CONFIG_FORM: Final = Form(_config, _CONFIG_FIELDS)
 
 
 def pair_list(name: str, types: tuple[type, type], default: object = ()) -> Field:
-    """Return a field that is a tuple of pairs. If the second type is `int`, None is allowed."""
+    """Return a `Field` for a tuple of pairs. `types` gives the types of a pair's two items.
+
+    If the second type is `int`, the second item of a pair may also be None.
+    """
     first, second = types
 
     def fits(pair: object) -> bool:
@@ -142,7 +145,7 @@ SESSION_FORM: Final = Form(
 
 
 def record_field(name: str, *, optional: bool = False) -> Field:
-    """Return a field that is a record, or None if it is optional."""
+    """Return a `Field` for a record. If `optional` is true, the field's value may be None."""
     none = (NoneType,) if optional else ()
     return Field(name, (tuple, *none), REQUIRED, write_record, read_record)
 

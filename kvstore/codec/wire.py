@@ -56,7 +56,7 @@ class Field:
         read: The inverse of `write`. If this function raises `DecodeError`, the whole message is
             rejected.
         wire_types: The types that are accepted when decoding. The default is `types`.
-        plain: The types of values that are written and read without `write` and `read`.
+        plain: The types that need no conversion. Values of these types bypass `write` and `read`.
     """
 
     name: str
@@ -79,9 +79,9 @@ class Form(Generic[Value]):
             raises `ValueError` or `TypeError`, decoding raises `DecodeError`.
         fields: The fields in encoding order, with required fields first. New fields are always
             appended and have a default.
-        often: The field counts that are most common after trailing defaults are dropped, in
-            ascending order. `write` tries these counts first. The default is the number of required
-            fields.
+        often: The most common lengths of the encoded array, which omits trailing default values, in
+            ascending order. As an optimisation, `write` tries these lengths first. The default is
+            the number of required fields.
         get: A function that returns all fields of a value. By default, the fields are read as
             attributes.
     """
@@ -110,9 +110,9 @@ class Form(Generic[Value]):
     def known(self, fields: tuple[Any, ...]) -> tuple[Any, ...]:
         """Return the fields, dropping any that a later version has appended.
 
-        The appended fields normally start after the last known field. Because trailing defaults are
-        omitted, the appended fields may also start earlier, at the first value whose type is
-        invalid for its position.
+        The result ends after the last field that this version defines, or before the first value
+        whose type is invalid for its position. The second case occurs because trailing default
+        values are omitted, so an appended field can take the position of a known field.
         """
         pairs = enumerate(zip(self._fields, fields, strict=False))
         foreign = (at for at, (field, value) in pairs if type(value) not in field.wire_types)
@@ -230,7 +230,7 @@ def _getter(names: list[str]) -> Callable[[Any], tuple[Any, ...]]:
 
 
 def fields(types: tuple[type, ...], *names: str, default: object = REQUIRED) -> list[Field]:
-    """Return fields that differ only in their names."""
+    """Return one `Field` for each name, all with the same `types` and `default`."""
     return [Field(name, types, default) for name in names]
 
 
@@ -257,7 +257,10 @@ def form_list(name: str, form: Form[Any], default: object = REQUIRED) -> Field:
 
 
 def form_field(name: str, form: Form[Any], value_type: type, default: object = REQUIRED) -> Field:
-    """Return a field that holds a value of `form`. None is allowed if the field is optional."""
+    """Return a `Field` whose value is encoded with `form`.
+
+    If the field has a default, the field's value may also be None.
+    """
     none = () if default is REQUIRED else (NoneType,)
     return Field(name, (value_type, *none), default, form.write, form.read, (tuple, *none))
 
@@ -277,7 +280,7 @@ def _read_texts(data: bytes, _: int) -> tuple[str, ...]:
 
 
 def by_class(forms: dict[int, Form[Any]]) -> dict[object, tuple[int, Form[Any]]]:
-    """Invert a mapping of forms by number: return the number and form of each class."""
+    """Convert a dict of forms by kind number to a dict of (kind number, form) by class."""
     return {form.build: (kind, form) for kind, form in forms.items()}
 
 
@@ -289,7 +292,7 @@ def write_nested(
     Args:
         values: The values.
         depth: The current nesting depth.
-        forms: The number and the form of each class.
+        forms: A mapping from each class to its kind number and its form.
         what: The noun that error messages use for a value.
 
     Raises:
@@ -314,11 +317,12 @@ def read_nested(data: bytes, depth: int, forms: dict[int, Form[Any]], what: str)
     Args:
         data: The encoded list.
         depth: The current nesting depth.
-        forms: The forms by number.
+        forms: A mapping from each kind number to its form.
         what: The noun that error messages use for a value.
 
     Raises:
-        DecodeError: `malformed`, `unsupported`, `too-deep`, or an error from one of the forms.
+        DecodeError: The list cannot be decoded. The reason is `malformed`, `unsupported`,
+            `too-deep`, or the reason that a form reports for a value.
     """
     if depth >= DEPTH_MAX:
         raise DecodeError("too-deep", f"more than {DEPTH_MAX} levels")

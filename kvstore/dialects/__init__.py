@@ -7,9 +7,9 @@ plain values, and either creates its own store or uses one that you pass.
 
 - Time comes from the `now` (milliseconds) of requests. Leases, sessions and TTLs expire when you
   call `tick(now)`.
-- Several servers can share one store. Everything that Consul, etcd or ZooKeeper replicates is in
-  the store, so dialects on the same store, on its replicas and on restored copies respond
-  identically.
+- Several servers can share one store. All the state that Consul, etcd or ZooKeeper would replicate
+  is in the store. Servers therefore respond identically, whether they use the same store, a replica
+  or a restored copy.
 - Create the store with the dialect's `CONFIG`. `CONFIG` can differ between releases, so a replica
   that replays a log from its first entry must specify the configuration that the log started with.
   A snapshot contains its configuration.

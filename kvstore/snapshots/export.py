@@ -6,7 +6,8 @@ snapshot.py turns the rows into bytes.
 A `View` is the state at one index. Creating a view takes microseconds at any store size, and its
 contents stay fixed while writes continue. Entries are read from the history at the view's revision,
 and that history is not freed while the view is open. Rows of the small tables (all sections except
-entries, directories and changes) are copied for the view before they change.
+entries, directories and changes) are copy-on-write: the old row is saved for the view when a row
+changes.
 
 `View.batches()` yields the state in the following sections. The rows of each section have a
 canonical order, so two replicas at the same index export the same rows.
@@ -173,7 +174,8 @@ class View:
     def batches(self, since: int | None = None) -> Iterator[Batch]:
         """Yield pairs of a section name and a batch of its rows, in the order of `SECTIONS`.
 
-        A long scan that finds no rows yields empty batches, so that no batch takes long to produce.
+        Some batches may be empty. A long scan yields even when it has found no rows, so that each
+        step of the iteration is short.
 
         Args:
             since: Yield only the changes that a store at this applied index lacks, or None for a
@@ -181,8 +183,8 @@ class View:
 
         Raises:
             CompactedRevision: `since` is below the floor, or `since` is given while
-                `Config.counted_from` is set. With consecutive revisions, an index does not identify
-                the new changes. Use a full export instead.
+                `Config.counted_from` is set. With consecutive revisions, the store cannot determine
+                which changes follow a given log index. Use a full export instead.
             FutureRevision: `since` is above the index of the view.
             ValueError: The view is closed. The iterator also raises this error if the view is
                 closed between batches.
@@ -196,7 +198,9 @@ class View:
         return self._while_open(self._batches(since))
 
     def entries_hashes(self) -> Iterator[int]:
-        """Yield numbers that sum to the entries' part of the digest, one for each batch of work.
+        """Yield partial sums of the hashes of all entries, so that the work is done in batches.
+
+        The total of the partial sums is the entries' contribution to the state's digest.
 
         Complexity: O(n) the first time for a store; then O(changes since the last time).
         """
@@ -224,7 +228,7 @@ class View:
             )
 
     def _while_open(self, items: Iterator[ItemT]) -> Iterator[ItemT]:
-        """Yield the items, and check before computing each that the view is still open."""
+        """Yield each of `items`; raise `ValueError` if the view is closed before the next item."""
         self._check_open()
         for item in items:
             yield item
@@ -242,7 +246,7 @@ class View:
                 yield name, rows
 
     def small_batches(self) -> Iterator[Batch]:
-        """Yield the small sections as `batches` does: all but entries, directories and changes."""
+        """Like `batches`, but omit the sections "entries", "directories" and "changes"."""
         for name, batches in self._small().items():
             for rows in self._while_open(batches):
                 if rows:
@@ -251,7 +255,10 @@ class View:
     # --- sections
 
     def _keys(self) -> Iterator[list[str]]:
-        """Yield sorted batches that include every key that is live or deleted in the view."""
+        """Yield all existing keys and all keys with a tombstone, in sorted batches.
+
+        The batches include every key of the view, and may include keys that were created later.
+        """
         keys, deleted_keys = self._tree.keys, self._tree.deleted_keys
         low, more = HIDDEN, True
         while more:

@@ -51,9 +51,9 @@ class FrameWriter:
     """Encodes payloads as the frames of one stream.
 
     Args:
-        compress: Whether to compress each payload that compression makes smaller, unless the ratio
-            would exceed `RATIO_MAX`. With compression, the output also depends on the version of
-            zlib.
+        compress: Whether to compress payloads. A payload stays uncompressed if compression would
+            not make it smaller, or if the compression ratio would exceed `RATIO_MAX`. With
+            compression, the output also depends on the version of zlib.
 
     Attributes:
         size: Bytes written so far.
@@ -185,7 +185,7 @@ class FrameReader:
             self._checksum = zlib.crc32(head)
 
     def _end(self) -> int | None:
-        """Return where the next frame ends, or None if it is incomplete."""
+        """Return the buffer offset of the next frame's end, or None if that frame is incomplete."""
         offset = self._offset
         if not self._begun or len(self._buffer) < offset + _HEAD.size:
             return None
@@ -196,7 +196,7 @@ class FrameReader:
         return end if end <= len(self._buffer) else None
 
     def _frame(self, frame: bytes) -> Frame | None:
-        """Verify one frame, and return the payload that it completes, or None."""
+        """Verify one frame; return the whole payload if this is its last frame, otherwise None."""
         tag, flags, _ = _HEAD.unpack_from(frame)
         payload = frame[_HEAD.size : -_CHECKSUM.size]
         self._checksum = zlib.crc32(memoryview(frame)[: -_CHECKSUM.size], self._checksum)

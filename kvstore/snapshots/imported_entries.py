@@ -34,7 +34,9 @@ _RUN: Final = 16
 
 
 class Entries:
-    """The imported records, and derived data for checking the rest of the export against them.
+    """The records imported from the "entries" section of an export.
+
+    The class also collects the data that is needed to validate the other sections.
 
     Args:
         directories: The directory index, which assigns a directory number to each record.
@@ -158,7 +160,10 @@ class Entries:
         return numbers
 
     def _end_of_run(self, keys: list[str], begin: int, directory: str) -> int:
-        """Return the end of the run of keys that are directly in the directory of `keys[begin]`."""
+        """Return the first position after `begin` whose key is not directly in `directory`.
+
+        The result is `len(keys)` if all remaining keys are directly in `directory`.
+        """
         separator, length = self._directories.separator, len(directory)
         end = begin + 1
         far = begin + _RUN

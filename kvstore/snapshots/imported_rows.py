@@ -30,7 +30,7 @@ ChangeRow: TypeAlias = tuple[int, str, Record | None, Record | int | None, int, 
 
 
 def read_header(header: Mapping[str, Scalar]) -> tuple[dict[str, int], Config]:
-    """Return a header's values for the names in `HEADER`, and its configuration."""
+    """Validate a header; return its values for the names in `HEADER`, and its `Config`."""
     if not isinstance(header, Mapping):
         raise TypeError(f"a header must be a mapping, not {type(header).__name__}")
     numbers: dict[str, int] = {}
@@ -68,7 +68,7 @@ def read_record(row: Any, number: Callable[[str], int], revision_max: int, end: 
 
     Args:
         row: The row.
-        number: Returns the number of a key's directory.
+        number: A function that returns the directory number for a key.
         revision_max: The newest revision of the store.
         end: The sequence number after the last change.
     """
@@ -129,11 +129,11 @@ def read_change(
 
     Args:
         row: The row.
-        number: Returns the number of a key's directory.
+        number: A function that returns the directory number for a key.
         revision_max: The newest revision of the store.
         end: The sequence number after the last change.
-        records: The imported records by key. If the change produced one of these records, that
-            record object is reused.
+        records: The imported records by key. If the change's new record equals one of these
+            records, the change shares that record object instead of holding a copy.
     """
     if type(row) is not tuple or len(row) != 6:
         raise ImportRefused("a change is not a tuple of six fields")

@@ -67,7 +67,10 @@ _VALUES: Final[Mapping[str, type]] = {"policies": Policy, "roles": Role, "tokens
 
 
 class _Small:
-    """The small sections, which every export contains in full."""
+    """The rows of all sections except "entries", "directories" and "changes".
+
+    Both full and incremental exports contain all rows of these sections.
+    """
 
     def __init__(self) -> None:
         self.deadlines: list[tuple[str, int]] = []
@@ -89,7 +92,7 @@ class _Small:
         getattr(self, section).extend(rows)
 
     def check(self, sequence: int, with_ttl: set[str], parties: set[str]) -> None:
-        """Raise `ImportRefused` if the rows contradict each other or the keys.
+        """Raise `ImportRefused` if the rows are inconsistent with each other or with the entries.
 
         Args:
             sequence: The total number of changes ever made.
@@ -184,14 +187,14 @@ class _Import(ABC):
 
     @abstractmethod
     def _replaced(self, change: ChangeRow) -> Record | None:
-        """Validate and return the record that the first change of a key replaces."""
+        """Validate a key's first imported change; return the key's record before that change."""
 
     def _check_unfinished(self) -> None:
         if self._is_finished:
             raise ImportRefused("the import is already finished: start a new one")
 
     def _last(self, key: str) -> Change:
-        """Return the last imported change of a key, which must have at least one."""
+        """Return the last imported change of a key. The import must contain a change of the key."""
         return self._changes[self._tips[key] - self._first]
 
     def _add_changes(self, rows: list[Any]) -> None:
@@ -343,10 +346,11 @@ class Continuation(_Import):
         since: The index after which the exported changes begin.
         base: The state at index `since`. The caller must not use the state until `finish` has
             returned or raised. If `finish` raises, the state is unchanged.
-        entries: The digest of the entries of `base`, if the store of `base` tracks one.
+        entries: The `EntriesDigest` of the store that `base` belongs to, if that store maintains a
+            digest.
 
     Raises:
-        ImportRefused: The header is not a view's header, or does not continue from the base.
+        ImportRefused: The header is not a view's header, or the export cannot be applied to `base`.
     """
 
     def __init__(
@@ -433,7 +437,7 @@ class Continuation(_Import):
         return old
 
     def _dependencies(self) -> tuple[set[str], set[str]]:
-        """Return the keys that will have a TTL, and the sessions that will lock or own keys."""
+        """Return the keys with a TTL and the sessions that lock or own keys, after the import."""
         base = self._base
         with_ttl = set(base.deadlines.table)
         moves = []

@@ -75,7 +75,7 @@ def _known(rows: list[Any], width: int) -> list[Any]:
 
 
 def _change_in(row: Any) -> Any:
-    """Return a change's row, without the fields that a later version added to its entries."""
+    """Return a "changes" row, dropping unknown trailing fields from its new and old entry."""
     if type(row) is not tuple or len(row) != _WIDTHS["changes"]:
         return row
     revision, key, new, old, cause, link = row

@@ -131,7 +131,8 @@ class SnapshotWriter:
         TypeError: `view` is not a view, or another argument has the wrong type.
         ValueError: The view is already closed. Iteration also raises this error if the view or the
             writer is closed before the last piece.
-        Exception: Anything that `view.batches(since)` raises; the view is then closed.
+        Exception: An exception from `view.batches(since)` propagates, after the view has been
+            closed.
     """
 
     def __init__(self, view: Source, *, since: int | None = None, compress: bool = False) -> None:
@@ -200,9 +201,12 @@ def _frames(
     batches: Iterable[Batch],
     hashes: Iterable[int] | None,
 ) -> Iterator[bytes | None]:
-    """Yield the frames of the stream, including the footer, and None before each batch.
+    """Yield the frames of the stream, including the footer.
 
-    An incremental snapshot has no entries, so `hashes` supplies their part of the digest.
+    The generator also yields None before each batch of rows, so that the caller can pause.
+
+    An incremental snapshot has no "entries" section, so `hashes` supplies the hashes of the entries
+    for the digest.
     """
     written = header | {_MINOR_NAME: MINOR, _SINCE_NAME: since}
     yield writer.frame(HEADER, pack_list(sorted(written.items())))
@@ -256,8 +260,9 @@ class SnapshotReader(Generic[Restored]):
             snapshot's digest differs. Verification makes a restore about 50% slower. Checksums
             detect corruption regardless of this option; verification also checks that intact bytes
             produced the right store. An incremental snapshot is verified even if `verify` is false.
-            No snapshot is verified if it has no digest, or has a later minor version, whose rows
-            may have more fields.
+            Verification is always skipped if the snapshot has no digest. Verification is also
+            skipped if the snapshot has a later minor version, because its rows may have unknown
+            fields.
 
     Raises:
         DecodeError: The bytes are corrupt or are not a snapshot. After the first such error, every

@@ -12,9 +12,9 @@ from kvstore.state.tables import Table
 class Deadlines:
     """A set of names, ordered by deadline.
 
-    Each (deadline, name) pair in the heap is either valid, if it matches `table`, or stale. The
-    heap is rebuilt when more than half of its pairs are stale, so a renewal costs O(log n) and
-    memory use is bounded.
+    A (deadline, name) pair in the heap is stale if `table` no longer has that deadline for the
+    name. The heap is rebuilt when more than half of its pairs are stale, so a renewal costs O(log
+    n) and memory use is bounded.
 
     Attributes:
         table: The deadline of each name, in logical milliseconds.

@@ -79,11 +79,11 @@ class EntriesDigest:
 
     @property
     def is_tracking(self) -> bool:
-        """Whether the sum is known, so that `value` only has to add the latest changes."""
+        """Whether the sum has been computed, so that `value` only has to add newer changes."""
         return self._sequence is not None
 
     def start(self, value: int, sequence: int) -> None:
-        """Start tracking from a sum that was computed for the changes before `sequence`."""
+        """Set the sum to `value`, which must reflect all changes numbered below `sequence`."""
         self._sum, self._sequence = value & _MASK, sequence
 
     def add(self, changes: Iterable[Change], first: int) -> None:

@@ -2,8 +2,9 @@
 
 A directory is the part of a key up to and including a separator. The index of a directory is the
 revision of the last change below it. Every change to a key, including a deletion, updates the index
-of all the key's ancestor directories. The index of a directory never decreases, and changes for no
-other reason. The root, "", is not stored, because its index is the store's revision.
+of all the key's ancestor directories. The index of a directory never decreases, and changes only
+when a key below the directory changes. The root, "", is not stored, because its index is the
+store's revision.
 
 Each directory has a number, and each record stores its directory's number. An update therefore
 walks up the tree without slicing or hashing strings. The numbers are local to the replica.
@@ -58,8 +59,9 @@ class Directories:
         reused: The number of times that a directory number has been reassigned.
         revisions: The revision of the last change below each directory, by number.
         parents: The number of each directory's parent.
-        saved: The revisions that have been saved for each open view. While a view is open, code
-            that writes a revision without `touch` must call `save` first.
+        saved: For each open view, the original revisions of the directories that have changed since
+            the view was opened. While a view is open, code that writes a revision without `touch`
+            must call `save` first.
     """
 
     def __init__(self, separator: str) -> None:
@@ -83,7 +85,7 @@ class Directories:
         return None if number is None else self.revisions[number]
 
     def indexed(self, key: str) -> str:
-        """Return the deepest directory of a key or prefix that is within `LEVELS_MAX` levels."""
+        """Return the directory of a key or prefix, truncated to at most `LEVELS_MAX` levels."""
         name = directory_of(key, self.separator)
         if name.count(self.separator) <= LEVELS_MAX:
             return name
@@ -93,7 +95,10 @@ class Directories:
         return name[: cut + 1]
 
     def enclosing(self, low: str, high: str | None) -> str:
-        """Return the deepest directory within `LEVELS_MAX` levels that contains a whole range."""
+        """Return the deepest directory that contains the whole range from `low` to `high`.
+
+        The result is truncated to at most `LEVELS_MAX` levels.
+        """
         if high is None:
             return ""
         if high.startswith(low) or prefix_end(low) == high:
@@ -137,7 +142,9 @@ class Directories:
         self.revisions[self.number(name)] = revision
 
     def release(self, name: str, floor: int) -> bool:
-        """Remove a directory without keys, if its last change is not above `floor`.
+        """Remove a directory if it has no subdirectories and no change after `floor`.
+
+        The caller must ensure that the directory contains no keys.
 
         Returns:
             Whether the directory was removed. If so, the parent directory may be empty too.
@@ -155,8 +162,8 @@ class Directories:
     def fits(self, changes: Iterable[tuple[int, int]]) -> bool:
         """Return whether the directories are consistent with `changes`.
 
-        Every directory must contain a change, directly or in a subdirectory. The revision of a
-        directory must be at least that of each of its changes and subdirectories.
+        Two conditions must hold. Every directory has at least one of `changes`, directly or in a
+        subdirectory. No directory has a lower revision than one of its changes or subdirectories.
 
         Args:
             changes: Pairs of a directory number and the revision of a change in that directory.

@@ -46,8 +46,8 @@ class History:
         freed: The sequence number below which changes are freed. Invariant: base <= freed <=
             floor_sequence <= sequence.
         trim_at: The value of `sequence` at which `State.trim_history` must next be called.
-        marks: Ascending (clock, sequence) pairs, which record the total number of changes at a
-            logical time.
+        marks: Ascending (clock, sequence) pairs, each of which records how many changes had been
+            made by the logical time `clock`.
         pins: For each open view, the sequence number of the first change that the view needs.
     """
 
@@ -78,7 +78,10 @@ class History:
         return change
 
     def since(self, sequence: int) -> list[Change]:
-        """Return all changes from `sequence` on, in O(changes). None of them may be freed yet."""
+        """Return the changes with sequence number `sequence` or greater, in O(changes).
+
+        The caller must ensure that these changes have not been freed.
+        """
         return cast("list[Change]", self.changes[sequence - self.base :])
 
     def first_after(self, revision: int) -> int:
@@ -90,15 +93,18 @@ class History:
         return self.base + bisect_right(self.changes, revision, lo=low, key=_revision)
 
     def past(self, record: Record | None, link: int, revision: int) -> Record | None:
-        """Return a key's record at a readable revision. The arguments are the same as `trace`'s."""
+        """Return a key's record at `revision`, or None if absent. See `trace` for the arguments."""
         return self.trace(record, link, revision)[0]
 
     def trace(self, record: Record | None, link: int, revision: int) -> tuple[Record | None, int]:
-        """Return a key's record at a readable revision, or the position of its last deletion.
+        """Find a key's record at `revision`, or the deletion that made the key absent then.
+
+        `revision` must not be below the floor.
 
         Args:
             record: The key's current record, None if it is absent.
-            link: The sequence number of the key's deletion if the key is absent, or -1.
+            link: If the key is currently absent, the sequence number of its last deletion. The
+                value is -1 if the key exists or no deletion is known.
             revision: The revision at which to read the key.
 
         Returns:
@@ -140,7 +146,7 @@ class History:
         return self.floor_sequence - before
 
     def forget_excess(self) -> None:
-        """Discard the changes beyond the limit, once a full batch of them has accumulated.
+        """Discard the oldest changes if the history exceeds its limit by `_slack()` or more.
 
         All changes of one revision are kept or discarded together.
         """
@@ -154,7 +160,7 @@ class History:
             self.raise_floor(floor)
 
     def mark(self, clock: int) -> None:
-        """Record a logical time, and discard the changes that exceed the configured age."""
+        """Record the logical time in `marks`, and discard changes older than the age limit."""
         if self._age is None:
             return
         marks = self.marks
@@ -170,7 +176,7 @@ class History:
 
     @property
     def free_to(self) -> int:
-        """The sequence number below which changes can be freed, as no read or view needs them."""
+        """The sequence number of the oldest change that a read or an open view may still need."""
         return min(self.floor_sequence, *self.pins) if self.pins else self.floor_sequence
 
     def pin(self) -> int:

@@ -21,7 +21,10 @@ def key_size(key: str) -> int:
 
 
 def weight(key: str, value_size: int | None) -> tuple[int, int]:
-    """Return an entry's quota usage in keys and bytes. `value_size` is None for no entry."""
+    """Return the (keys, bytes) that one key counts towards a quota.
+
+    If `value_size` is None, the key is absent and the result is (0, 0).
+    """
     return (0, 0) if value_size is None else (1, key_size(key) + value_size)
 
 
@@ -77,7 +80,7 @@ class Quotas:
         Changes that shrink a subtree are always allowed, even if the subtree is over its quota.
 
         Args:
-            moves: For each change, the key and the numbers of keys and bytes that the change adds.
+            moves: A (key, keys added, bytes added) tuple for each change.
         """
         sums: dict[str, tuple[int, int]] = {}
         for key, keys, size in moves:

@@ -4,7 +4,7 @@ A counter counts issued numbers, not existing keys, so a name is never issued tw
 ZooKeeper uses a 32-bit counter that counts every created child, sequential or not.
 
 A `DeleteRange` that covers a whole directory also removes the directory's counter, so that counters
-do not accumulate. The store records the greatest removed counter, and a directory without a counter
+do not accumulate. The store records the highest value of any removed counter, and every new counter
 starts from that value.
 """
 
@@ -48,7 +48,7 @@ class Sequences:
         self.table.assign(directory, number)
 
     def covered(self, low: str, high: str | None) -> list[str]:
-        """Return the directories with a counter that lie entirely within a range, in order."""
+        """Return, in order, the directories that have a counter and lie entirely within a range."""
         root = [""] if low == "" and high is None and "" in self.table else []
         return root + [name for name in self._names.between(low, high) if _ends_by(name, high)]
 

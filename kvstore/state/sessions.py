@@ -77,10 +77,11 @@ class Sessions:
         self._bound: dict[str, dict[str, None]] = {}
 
     def lasts(self, id_: str, now: int) -> bool:
-        """Return whether a session exists and is not past its deadline, so it may acquire keys.
+        """Return whether a session exists and has not reached its deadline at `now`.
 
-        A session that is past its deadline exists until the next `Tick`. Such a session must not
-        lock or own new keys, because that `Tick` would immediately release or delete them.
+        A session that has reached its deadline continues to exist until the next `Tick`. Such a
+        session must not lock or own new keys, because that `Tick` would immediately release or
+        delete them.
         """
         deadline = self.deadlines.table.get(id_)
         return id_ in self.table if deadline is None else deadline > now
@@ -120,7 +121,7 @@ class Sessions:
         return len(self._keys.get(session, ()))
 
     def gains(self, moves: Iterable[tuple[LockAndTtl | None, LockAndTtl | None]]) -> dict[str, int]:
-        """Return the net change in the number of keys of each session.
+        """Return, for each session, the net change in the number of keys that it locks or owns.
 
         Args:
             moves: For each changed key, its lock and TTL fields before and after the change.

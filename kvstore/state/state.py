@@ -76,7 +76,7 @@ class State:
 
     @property
     def state(self) -> State:
-        """This object. `Draft` has the same attribute, so operations can use either writer."""
+        """The `State` itself, so that `writer.state` works for both a `State` and a `Draft`."""
         return self
 
     # --- changes by single commands; the parameter name `bonds` is kept for compatibility
@@ -154,15 +154,18 @@ class State:
         return self.tree.past_between(low, high, revision)
 
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
-        """Return the keys in a range deleted after `since`, in order, with their revisions."""
+        """Return (key, deletion revision) for each key in a range deleted after `since`.
+
+        The pairs are in key order.
+        """
         return self.tree.deleted_between(low, high, since)
 
     def is_now(self, revision: int) -> bool:
-        """Return whether nothing changed after a revision."""
+        """Return whether no key has changed after `revision`."""
         return revision >= self.tree.revision
 
     def index_to_wait(self, index: int) -> int:
-        """Return an index for a blocking query: never 0 after the first command.
+        """Return `index` for use in a blocking query, replacing 0 with 1 after the first command.
 
         Clients pass an index of 0 to mean "do not block".
         """
@@ -174,7 +177,8 @@ class State:
         """Return a refusal if the actor lacks permission for an operation, or None.
 
         Args:
-            operation: One of `kvstore.acl.access.OPERATIONS` that requires a permission.
+            operation: The name of an operation in `kvstore.acl.access.OPERATIONS`. The operation
+                must be one that requires a permission.
             label: The target of the operation: a key, a session's node, or "" for the whole store.
         """
         if not self.guarded:
@@ -210,7 +214,10 @@ class State:
     # --- entries
 
     def expires(self, record: Record) -> int | None:
-        """Return the expiry time of a current record's key, or None if it has no TTL."""
+        """Return the time at which a key expires, or None if the key has no TTL.
+
+        `record` must be the key's current record, not a record from the history.
+        """
         lock_and_ttl = record[LOCK_AND_TTL]
         return None if lock_and_ttl is None else self.deadlines.table.get(record[KEY])
 
@@ -282,7 +289,10 @@ class State:
 
 
 def _gain(key: str, old: Record | None, size: int | None) -> tuple[str, int, int]:
-    """Return the keys and bytes that a change adds to quotas; `size` is the new value size."""
+    """Return (key, keys added, bytes added) for a change, for quota accounting.
+
+    `size` is the size of the new value, or None for a deletion.
+    """
     keys_before, size_before = weight(key, None if old is None else len(old[VALUE]))
     keys_after, size_after = weight(key, size)
     return key, keys_after - keys_before, size_after - size_before

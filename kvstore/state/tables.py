@@ -3,8 +3,8 @@
 Small parts of the state are held in such tables. Opening a view copies nothing. While a view is
 open, the first write to a row saves the old row for the view.
 
-The function `drop` is a helper for dicts of groups, in which each group is an inner dict that is
-removed when it becomes empty.
+The unrelated helper `drop` removes an item from a dict of dicts, and removes the inner dict if that
+dict becomes empty.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ ValueT = TypeVar("ValueT")
 
 
 def drop(groups: dict[KeyT, dict[MemberT, ValueT]], key: KeyT, member: MemberT) -> None:
-    """Remove a member from the group of a key, and remove the group if it becomes empty."""
+    """Remove `member` from the dict `groups[key]`, and remove that dict if it becomes empty."""
     group = groups[key]
     del group[member]
     if not group:

@@ -133,7 +133,11 @@ class Tree:
     def commit(
         self, index: int, key: str, new: Record | None, old: Record | None, cause: int
     ) -> None:
-        """Record a transaction's net change to a key. The caller must have updated `keys`."""
+        """Record a transaction's net change to a key in the history and the directory index.
+
+        The caller must already have added the key to `self.keys` or removed the key from
+        `self.keys`, if the change creates or deletes the key.
+        """
         history = self.history
         sequence = history.sequence
         history.sequence = sequence + 1
@@ -208,8 +212,9 @@ class Tree:
     def index_of(self, key: str) -> int:
         """Return the index of the last change of a key, according to the retained history.
 
-        For an absent key whose history was compacted, the index is the lower of the floor and the
-        index of the key's directory.
+        If the key is absent and the history above the floor has no deletion of the key, the result
+        is an estimate. The estimate is the floor or the index of the key's directory, whichever is
+        lower.
         """
         record = self.records.get(key)
         if record is not None:
@@ -220,7 +225,9 @@ class Tree:
         return min(self.history.floor, self.index_below(self.directories.indexed(key)))
 
     def index_below(self, name: str) -> int:
-        """Return the index of the last change below an indexed directory, "" for the whole tree.
+        """Return the index of the last change below the indexed directory `name`.
+
+        The name "" selects the whole tree.
 
         For an empty directory whose history was compacted, the index is the lower of the floor and
         the index of the parent directory. The index never decreases. While the directory has keys,
@@ -285,7 +292,9 @@ class Tree:
         return [record for record in found if record is not None]
 
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
-        """Return the keys in a range deleted after `since`, in order, with their revisions.
+        """Return (key, deletion revision) for each key in a range deleted after `since`.
+
+        The pairs are in key order.
 
         Complexity: O(tombstones in the range).
         """

@@ -142,7 +142,7 @@ def _next(text: str, place: int) -> re.Match[str]:
 
 
 def _value(text: str, found: re.Match[str], depth: int) -> tuple[Value, int]:
-    """Return the value that begins with a token, and the offset after it."""
+    """Parse the value that begins with the token `found`; return the value and its end offset."""
     while found["tag"] is not None:
         found = _next(text, found.end())
     if found["text"] is not None:
@@ -194,7 +194,7 @@ def _atom(word: str) -> Value:
 
 
 def _unescaped(found: re.Match[str]) -> str:
-    """Return the character for a string escape."""
+    """Return the character that a matched escape sequence in a string represents."""
     if found[1] is not None:
         return chr(int(found[1], 16))
     if found[2] is not None:

@@ -77,9 +77,10 @@ class _Call:
 class Recorder:
     """Records a history as it happens, in the order in which its methods are called.
 
-    The recorder does not read a clock. Its timestamps count the calls and returns so far, which is
-    sufficient because the checker needs only their order. You can read `operations` at any time. A
-    call that has not yet returned has the output `UNKNOWN`.
+    The recorder does not read a clock. Each timestamp is the number of calls and returns recorded
+    before it. Such timestamps are sufficient, because the checker needs only the order of events.
+    You can read `operations` at any time. A call that has not yet returned has the output
+    `UNKNOWN`.
 
     >>> recorder = Recorder()
     >>> first = recorder.called("alice", "increment")

@@ -21,8 +21,9 @@ supported, and the format is detected from the start of the input:
 the operation may take effect at any time or never, so it is recorded as an operation that never
 returned. Failed operations are omitted from the history, with one exception. If the `:fail` step of
 a compare-and-set only repeats the arguments, such as `[3 0]`, the operation is recorded as a failed
-comparison, which is an observation of the register. A compare-and-set that fails with a reason,
-such as a trailing `:timed-out` or an `:error`, is omitted.
+comparison. A failed comparison shows that the register did not hold the expected value. A
+compare-and-set that fails with a reason, such as a trailing `:timed-out` or an `:error`, is
+omitted.
 
 In a history with several keys (jepsen.independent), each value is written as `[key value]`, for
 example `[7 3]`, `[7 nil]` or `[7 [3 0]]`.
@@ -142,12 +143,19 @@ def _text(log: str | bytes | Iterable[str | bytes]) -> str:
 
 
 def _joined(lines: list[Any], end: Any, nothing: Any) -> Any:
-    """Concatenate `lines`, separated by `end` unless they already end with it, as in a file."""
+    """Join `lines` with the line ending `end`.
+
+    If any line before the last already ends with `end`, as lines read from a file do, the lines are
+    joined without a separator.
+    """
     return (nothing if any(line.endswith(end) for line in lines[:-1]) else end).join(lines)
 
 
 def _decoded(data: bytes) -> str:
-    """Decode bytes to a string. Values are only compared, so the code page is irrelevant."""
+    """Decode the bytes of a log to a string, falling back to Latin-1.
+
+    A wrong code page is harmless, because the checker only compares values for equality.
+    """
     try:
         return decode_saved(data, code_page="latin-1")
     except ValueError as error:
@@ -179,7 +187,8 @@ class _Step:
         process: The number of the process.
         type: "invoke", "ok", "fail" or "info".
         f: The operation, such as "read".
-        values: The step's value and any values after it, or None if one of them is malformed.
+        values: The step's value, followed by any further values on the line, such as `:timed-out`.
+            None if any of these values is malformed.
         text: The source text of the value, for error messages.
         key: A 1-tuple with the key if the step has a `:key` field; otherwise None.
     """
@@ -308,7 +317,10 @@ def _complete(call: _Call, step: _Step) -> None:
 
 
 def _fail(call: _Call, step: _Step) -> None:
-    """Record that a call had no effect. Keep a compare-and-set whose comparison failed."""
+    """Handle a `:fail` step by omitting the call from the history.
+
+    As an exception, a compare-and-set whose comparison failed is kept, with the output False.
+    """
     echoed = _parse(step) if step.f == "cas" else None
     if echoed is not None and echoed[0] == call.request and len(step.values or ()) == 1:
         call.returned, call.output = step.time, False
@@ -324,7 +336,7 @@ def _request(step: _Step) -> tuple[_Request, Hashable]:
 
 
 def _parse(step: _Step) -> tuple[_Request, Hashable] | None:
-    """Return the same as `_request`, or None if the value is malformed."""
+    """Parse a step like `_request`, but return None instead of raising for a malformed value."""
     kind = _KINDS[step.f]
     key, value = _key_and_value(step, kind)
     if not _is_plain(key):

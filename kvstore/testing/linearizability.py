@@ -40,7 +40,10 @@ from kvstore.testing.windows import shortest_window
 __all__ = ["STEPS_MAX", "Part", "Report", "Verdict", "check"]
 
 STEPS_MAX: Final = 2_000_000
-"""The default maximum of model steps per check, which takes seconds and up to about 500 MB."""
+"""The default maximum number of model steps per check.
+
+A check that reaches this limit takes seconds and uses up to about 500 MB of memory.
+"""
 
 # The number of steps that each part gets in the first round, which takes a few milliseconds. The
 # number doubles in every round. `expired` is called before each part's turn.
@@ -81,8 +84,9 @@ def check(
             `allow_empty` is False; or `Model.validate` rejects the history.
         TypeError: A state or a key of the model is not hashable.
 
-    Complexity: O(n c) if each of n operations overlaps at most c others and reads rule out most
-    orders. The worst case is exponential in c and in the number of operations that never returned.
+    Complexity: O(n c) for n operations that each overlap at most c other operations, provided that
+    the results of reads eliminate most candidate orders. The worst case is exponential in c and in
+    the number of operations that never returned.
     """
     if steps <= 0:
         raise ValueError(f"a check needs at least one step, not {steps}")
@@ -126,8 +130,8 @@ def _run_fairly(
 ) -> None:
     """Run the searches in turn until all finish, one finds a violation, or the steps run out.
 
-    The first round continues even after a violation, because that round is cheap and decides the
-    parts that need few steps.
+    Every search gets its first turn even if an earlier search has found a violation. The first
+    turns are cheap, and decide the parts that need few steps.
     """
     turn = _ROUND_STEPS
     left = [search for search in searches if search.legal is None]
@@ -152,7 +156,7 @@ def _report(
     operations: list[Operation],
     search: Search,
 ) -> Part:
-    """Return the report on one part."""
+    """Return the `Part` that reports the verdict for the operations on one key."""
     order = search.timeline.order
     linearizations = tuple(tuple(order[number] for number in way) for way in search.longest)
     if search.legal:

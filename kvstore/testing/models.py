@@ -76,7 +76,7 @@ class Model(Generic[StateT, InputT, OutputT]):
         request: InputT,  # noqa: ARG002 - an unknown request may change anything
         output: OutputT | Literal[Unknown.UNKNOWN],  # noqa: ARG002
     ) -> bool:
-        """Return whether the operation leaves the state unchanged in every state where it is legal.
+        """Return whether `request`, when it returns `output`, never changes the model's state.
 
         Such an operation is called pure. Reads and rejected requests are examples. Returning True
         for pure operations makes the search much shorter. Returning False is always safe.
@@ -167,7 +167,7 @@ class Registers(Model[Any, RegisterInput, Any]):
         return request.key
 
     def checks_output(self, request: RegisterInput) -> bool:
-        """Return False for writes and appends."""
+        """Return False for writes and appends, whose output is ignored, and True otherwise."""
         return not isinstance(request, Write | Append)
 
     def is_pure(self, request: RegisterInput, output: Any) -> bool:
@@ -208,7 +208,11 @@ class Registers(Model[Any, RegisterInput, Any]):
 
 
 class _LockRequest:
-    """Warns if `owner` and `key` are both positional, because `kvstore.Lock` reverses them."""
+    """Base class of `Acquire` and `Release` that warns if both arguments are positional.
+
+    These classes take `(owner, key)`, whereas `kvstore.Lock` takes the key first, so positional
+    arguments are easily swapped.
+    """
 
     __slots__ = ()
 
@@ -345,7 +349,7 @@ class Queues(Model[tuple[Hashable, ...], QueueInput, Any]):
         return request.key
 
     def checks_output(self, request: QueueInput) -> bool:
-        """Return False for an enqueue."""
+        """Return False for an enqueue, whose output is ignored, and True for a dequeue."""
         return not isinstance(request, Enqueue)
 
     def is_pure(self, request: QueueInput, output: Any) -> bool:

@@ -43,7 +43,10 @@ def bounds_of(command: Any) -> Bounds:
 
 
 def chosen(command: Range, selected: Sequence[Entry]) -> tuple[list[Entry], bool]:
-    """Return the selected entries that a `Range` returns, and whether there are more."""
+    """Apply a `Range` command's filters, sort order and limits to the `selected` entries.
+
+    Return the resulting entries, and whether a limit truncated them.
+    """
     entries = [entry for entry in selected if _passes(command, entry)]
     # Python's sort is stable, also when reversed: equal entries stay in key order.
     entries.sort(key=_SORT_KEYS[command.sort], reverse=command.descending)
@@ -115,7 +118,7 @@ def failing(command: Check, entries: Entries) -> tuple[str, Entry | None] | None
 
 
 def _holds(command: Check, entry: Entry | None) -> bool:
-    """Return whether one entry, or its absence, passes a check."""
+    """Return whether `entry` passes a check. `entry` is None for an absent key."""
     compare = _OPERATORS[command.operator]
     found: object
     if command.target == "exists":
@@ -150,7 +153,11 @@ def _check_revision(run: Run, revision: int | None) -> None:
 
 
 def _entries(run: Run, revision: int | None) -> Entries:
-    """Return the entries at a revision, or the current entries with this command's writes."""
+    """Return the entries as of `revision`.
+
+    If `revision` is None or is the current revision, the result includes the running command's
+    writes.
+    """
     if revision is None or revision == run.index:
         return run.state.entries
     if revision >= run.past.revision and not run.state.causes:
@@ -225,7 +232,10 @@ def _readable(run: Run, bounds: Bounds, revision: int | None) -> tuple[list[Entr
 
 
 def _deleted(run: Run, bounds: Bounds, since: int | None) -> tuple[tuple[str, int], ...]:
-    """Return the absent keys deleted after `since`, each with its last deletion's revision."""
+    """Return the keys that were deleted after `since` and are still absent.
+
+    Each key is paired with the revision of its last deletion.
+    """
     if since is None:
         return ()
     low, high = bounds

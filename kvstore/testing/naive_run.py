@@ -39,7 +39,7 @@ class Run:
             `Config.counted_from` is set.
         clock: Logical time in milliseconds.
         now: The proposer's time, if it was given.
-        past: The past states and changes.
+        past: The model's history of earlier states and changes.
         acl: The policies, roles and tokens. Unlike `state`, these tables are not copied, so a
             command changes them only after all its checks have passed.
     """
@@ -153,7 +153,10 @@ class Run:
     # --- changes
 
     def write(self, old: Entry | None, new: Entry, cause: Cause, *, force: bool = False) -> Entry:
-        """Write an entry: update its revision and version if it changed, and restart its TTL."""
+        """Write an entry, and restart its TTL.
+
+        The entry gets a new revision and version if the entry has changed or `force` is true.
+        """
         expires = None if new.ttl is None else self.clock + new.ttl
         new = new._replace(expires=expires)
         if old is None:

@@ -29,8 +29,8 @@ class State:
     Attributes:
         config: The configuration.
         entries: The entry of every key, including its expiry time.
-        causes: The cause of the last change of each key that the current command changed. The keys
-            are in the order of their first changes.
+        causes: For each key that the current command changed, the `Cause` of the key's latest
+            change. The keys are in the order in which the command first changed them.
         forced: The keys that the current command wrote with `force`. These keys get a new revision
             even if they are unchanged.
         sessions: The sessions by ID.
@@ -91,7 +91,7 @@ class Past:
     Attributes:
         floor: The oldest revision that can be read.
         revision: The index of the last change.
-        states: The entries after each change, oldest first, each with its revision.
+        states: A copy of all entries for each revision, paired with that revision, oldest first.
         changes: The revision of every recorded change, with one item for each changed key.
         deletions: The key and the revision of each deletion.
     """
@@ -137,7 +137,7 @@ def select(entries: Entries, bounds: Bounds) -> list[Entry]:
 
 
 def record_of(entry: Entry) -> Record:
-    """Return the record of an entry, as results hold it.
+    """Convert an `Entry` to the record tuple that result objects contain.
 
     The sequence number and the directory number are 0, because an `Entry` has neither.
     """

@@ -56,7 +56,7 @@ def txn(run: Run, command: Txn) -> TxnOk:
 def _plan(
     run: Run, command: Txn, path: tuple[str | int, ...], errors: list[TxnError]
 ) -> dict[tuple[str | int, ...], bool]:
-    """Return, by path, whether the `when` checks of each nested transaction pass."""
+    """Return a dict that maps each transaction's path to whether its `when` checks pass."""
     passes = True
     for place, check in enumerate(command.when):
         try:

@@ -79,8 +79,8 @@ def picture(report: Report, model: Model[Any, Any, Any], *, title: str = "Linear
         title: The title of the page.
 
     Returns:
-        The page. At most twenty parts of at most 200 operations each are drawn. The page states how
-        many parts and operations it shows if any are omitted.
+        The page. At most twenty parts of at most 200 operations each are drawn. If parts or
+        operations are omitted, the page states how many are shown.
     """
     parts = [part for part in report.parts if part.verdict is not Verdict.LEGAL]
     parts.sort(key=lambda part: part.verdict is Verdict.UNDECIDED)
@@ -187,7 +187,7 @@ class _Chart:
         return f"<p>{' '.join(lines)}</p>"
 
     def _steps(self, order: Sequence[int]) -> str:
-        """Return the last steps of a linearization, each with the state after it."""
+        """Return an HTML list of a linearization's last operations and their resulting states."""
         state = self._model.initial()
         lines = []
         for place in order:
@@ -205,7 +205,11 @@ class _Chart:
     # --- positions
 
     def _choose(self) -> range:
-        """Return the indexes to draw: the last operations called before `stuck` returned."""
+        """Return the indexes of the operations to draw, at most `OPERATIONS_MAX`.
+
+        If an operation cannot be linearized (`part.stuck`), these are the last operations called
+        before that operation returned. Otherwise, these are the first operations of the part.
+        """
         part = self.part
         if part.stuck is None or part.stuck.returned is None:
             return range(min(OPERATIONS_MAX, len(part.operations)))
@@ -213,7 +217,10 @@ class _Chart:
         return range(max(0, end - OPERATIONS_MAX), end)
 
     def _lay_out(self) -> int:
-        """Position each call and return with room for the labels, and return the total width."""
+        """Compute the x coordinates of each operation's bar, and return the chart's width.
+
+        Each bar is wide enough for its label.
+        """
         events: list[tuple[float, int, int]] = []
         for number, each in enumerate(self._shown):
             events.append((each.called, 0, number))

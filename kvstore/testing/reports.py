@@ -50,8 +50,9 @@ class Part:
             Operations that never returned may be missing from that order. For an illegal or
             undecided part, up to five of the longest partial orders that the search found. A
             partial order may be empty. Each order is a sequence of indexes into `operations`.
-        stuck: For a part that is not legal, the earliest-returning operation that is in none of the
-            `linearizations`.
+        stuck: For an illegal or undecided part, the operation that the search could not linearize.
+            Of the operations that are in none of the `linearizations`, this operation returned
+            first.
         window: For an illegal part, the shortest window of the history that shows the violation.
     """
 
@@ -74,7 +75,8 @@ class Report:
         verdict: ILLEGAL if any part is illegal. Otherwise, UNDECIDED if any part is undecided, and
             LEGAL if all parts are legal.
         parts: The verdict for each key, in the order of each key's first call.
-        steps: The number of model steps in the check, excluding the search for windows.
+        steps: The number of calls to `Model.step` that the check made, excluding the calls made to
+            find each `Part.window`.
         model: The model that was used for the check. `str(report)` uses the model to describe
             operations and states.
     """
@@ -109,7 +111,7 @@ class Report:
         return counted(sum(part.verdict is Verdict.UNDECIDED for part in self.parts), "key")
 
     def _violations(self) -> list[str]:
-        """Return lines that describe each violation and count the omitted ones."""
+        """Return lines that describe the first violations and state how many more were found."""
         illegal = self.illegal
         lines = [line for part in illegal[:PARTS_TOLD_MAX] for line in self._violation(part)]
         if len(illegal) > PARTS_TOLD_MAX:

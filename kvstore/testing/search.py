@@ -14,11 +14,12 @@ follows:
 - Operations that never returned are numbered in call order. `pending` has a bit for each such
   operation that is linearized.
 
-The search skips the following cases, which are memoized or cannot lead to a new result:
+The search skips the following choices, because they cannot lead to a new result:
 - a configuration that was already visited, or that differs from a visited configuration only by
   additional bits in `pending` (so an operation that never returned is linearized only if it changes
   the state);
-- the later of two equal operations that never returned, while the earlier is not linearized;
+- an operation that never returned, if an earlier operation with an equal input also never returned
+  and is not yet linearized;
 - all alternatives to a pure operation (`Model.is_pure`) that is legal in the current state. A pure
   operation changes no state, so linearizing it first cannot make other operations illegal.
 
@@ -60,11 +61,12 @@ class Timeline:
         pure: For each operation, whether it leaves the state unchanged.
         candidates: For each operation that returned, the operations in flight just before its
             return, in call order. The operation itself is included.
-        eager: The pure operations among `candidates`.
+        eager: For each operation that returned, its `candidates` that are pure.
         pending: For each operation that returned, the number of operations that were called before
             its return and never returned.
-        twins: For each operation that never returned, the previous such operation with an equal
-            input, or -1. Both are indexed among the operations that never returned.
+        twins: For each operation that never returned, the previous operation that has an equal
+            input and never returned, or -1 if there is none. The positions and values in this list
+            count only the operations that never returned.
 
     Complexity: O(n log n + n c) time and O(n c) memory for n operations, of which at most c are
     concurrent.
@@ -231,11 +233,14 @@ class Search:
         return self._spares.pop() if self._spares else None
 
     def _all_pending(self) -> list[_Choice]:
-        """Return the choices for the legal operations that never returned, in reverse order.
+        """Return a choice for each operation that never returned and can be linearized next.
 
-        All choices are added to `seen` before the search continues from any of them. Otherwise, the
-        search would try the `pending` sets {1}, {1, 2} and {1, 2, 3} before {2} and {3}, which make
-        the larger sets redundant. The search would then visit every subset.
+        The choices are in reverse call order.
+
+        All choices are added to `seen` before the search continues from any of them. A visited
+        `pending` set lets the search skip all its supersets. If the search tried {1}, {1, 2} and
+        {1, 2, 3} before recording {2} and {3}, the search would skip nothing and visit every
+        subset.
         """
         timeline = self.timeline
         base, mask, pending, state = self._now
@@ -263,7 +268,7 @@ class Search:
         return base, mask, pending, state
 
     def _is_new(self, configuration: _Configuration) -> bool:
-        """Return whether a configuration must be tried, and record it as visited."""
+        """Return whether a configuration is new to the search; if so, add it to `seen`."""
         base, mask, pending, state = configuration
         known = self.seen.get((base, mask, state))
         if known is None:
@@ -276,7 +281,10 @@ class Search:
         return True
 
     def _note_longest(self) -> None:
-        """Record the current path if it is among the longest, up to `LONGEST_KEPT` paths."""
+        """Add the current partial linearization to `longest`, unless a longer one is known.
+
+        `longest` holds at most `LONGEST_KEPT` linearizations.
+        """
         here = (self._now[0], len(self._path))
         if here < (self.furthest, len(self.longest[0])):
             return

@@ -76,7 +76,8 @@ class World:
         revisions: The highest revision that commands refer to.
         ttl_max: The maximum TTL of a key, in milliseconds.
         time_step_max: The maximum time between two log entries, in milliseconds.
-        actors: The actors that commands are applied with: accessor IDs, or None.
+        actors: The values for the `actor` argument of `apply`: accessor IDs, or None for the
+            anonymous token.
         depth: The maximum nesting depth of transactions.
     """
 
@@ -360,7 +361,10 @@ def _upkeep(world: World) -> SearchStrategy[Command]:
 
 
 def _configurations() -> SearchStrategy[Configure]:
-    """Return a strategy for configurations, whose limits usually fit all values of the world."""
+    """Return a strategy for `Configure` commands.
+
+    Most generated limits are high enough for all keys and values in the `World`.
+    """
     return st.builds(
         Configure,
         st.builds(
@@ -472,7 +476,7 @@ def logs(
 
 
 def _beginning(world: World) -> list[LogEntry]:
-    """Return entries that open the sessions, with different options."""
+    """Return the log entries that open the sessions of `world`, with varying options."""
     first, *others = world.sessions
     binding = world.bindings[:1]
     commands: list[Command] = [SessionOpen(first)]
@@ -481,7 +485,7 @@ def _beginning(world: World) -> list[LogEntry]:
 
 
 def _timed(entries: list[LogEntry]) -> list[LogEntry]:
-    """Convert the time steps of a log to absolute times."""
+    """Convert each log entry's delay since the previous entry to an absolute time."""
     now = 1_000
     timed: list[LogEntry] = []
     for command, step, actor in entries:

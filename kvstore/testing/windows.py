@@ -4,9 +4,9 @@
 it has visited every state that the system could have been in at any moment.
 
 A window ends at the earliest return that no linearization can include. The window begins at the
-latest call from which the history is illegal for every state that was possible at that time. An
-operation that is already in flight when the window begins may have taken effect earlier, so the
-operation is optional within the window.
+latest call for which the operations in the window cannot be linearized from any state that was
+possible at that call. An operation that is already in flight when the window begins may have taken
+effect earlier, so the operation is optional within the window.
 
 For comparison, Porcupine shows the longest partial linearizations of the whole history, and Knossos
 shows the last configurations before the failed operation.
@@ -31,7 +31,7 @@ WINDOW_STEPS_MAX: Final = 1_000_000
 
 @attrs.frozen
 class Window:
-    """An interval of one part's history that is illegal even in isolation.
+    """A time interval whose operations on one key are sufficient to show a violation.
 
     Attributes:
         begin: The time of the call at which the window begins.
@@ -40,8 +40,9 @@ class Window:
         states: All states that were possible at `begin`, in order of discovery.
         operations: The operations in flight between `begin` and `end`, in order of calls.
         stuck: The operation that returns at `end`.
-        is_shortest: False if the search for a later start exceeded `WINDOW_STEPS_MAX`. The window
-            then starts at the beginning of the history.
+        is_shortest: Whether the window is known to be the shortest. The value is False if the
+            search for a shorter window exceeded `WINDOW_STEPS_MAX` steps. The window then starts at
+            the beginning of the history.
     """
 
     begin: float
@@ -77,7 +78,9 @@ def shortest_window(model: Model[Any, Any, Any], search: Search) -> Window:
 
 
 def _reached(search: Search) -> list[tuple[int, int, Hashable]]:
-    """Return every state reached, with the first and last position at which it was possible.
+    """Return (first position, last position, state) for each state that `search` reached.
+
+    The system could have been in the state at any time between the two positions.
 
     Position n is the moment just before the nth call or return.
     """
@@ -116,7 +119,10 @@ def _overlapping(timeline: Timeline, start: int, stuck: int) -> list[int]:
 
 
 def _excerpt(timeline: Timeline, start: int, stuck: int) -> list[Operation]:
-    """Return the history of a window as requests for `_Possible`, with positions as times."""
+    """Return a window's operations as a history to check against the `_Possible` model.
+
+    The time of each call or return is its position in the timeline.
+    """
     end = timeline.returns[stuck]
     excerpt: list[Operation] = []
     for number in _overlapping(timeline, start, stuck):
@@ -152,7 +158,10 @@ def _window(
 
 @attrs.frozen
 class _Request:
-    """A request with its response, if any, and whether it may already have taken effect."""
+    """An input for `_Possible`: the request and the response of an operation in the window.
+
+    The value also records whether the operation may have taken effect before the window began.
+    """
 
     input: Any
     output: Any

@@ -35,10 +35,12 @@ class WatchCursor:
         spec: The selected keys and the options of the watch.
         place: The sequence number from which the watch reads the history once `pending` is empty.
             None if the watch has caught up and receives new changes through `notify`.
-        pending: Queued changes, in order; all of them come before `place`.
-        room: The length up to which the hub may append to `pending` without calling `notify`. The
-            value is 0 if the watch filters changes or `place` is not None.
-        reported: Whether a batch has been polled since the last progress notification.
+        pending: The queued changes, in order. Their sequence numbers are lower than `place`.
+        room: While `pending` is shorter than this length, the hub may append changes directly
+            instead of calling `notify`. The value is 0 if the watch filters changes or `place` is
+            not None.
+        reported: Whether a batch of events has been polled since the watch's progress timer last
+            fired.
         mark: Whether a progress notification is due.
     """
 
@@ -60,11 +62,11 @@ class WatchCursor:
 
     @property
     def idle(self) -> bool:
-        """Whether there is nothing to report, and nothing to read in the history."""
+        """Whether the watch has caught up and has no change or progress notification to report."""
         return not self.pending and self.place is None and not self.mark
 
     def notify(self, sequence: int, change: Change) -> bool:
-        """Record a change to a watched key; return whether there is something new to poll."""
+        """Record a change to a watched key; return whether the change makes the watch ready."""
         if self.place is not None or not (self._is_plain or self._wants(change)):
             return False
         if self._is_full():
@@ -74,7 +76,10 @@ class WatchCursor:
         return True
 
     def go_on_at(self, sequence: int) -> None:
-        """Resume from a sequence number in the history, because notifications were missed."""
+        """Make the watch read the history from `sequence`, after the watch missed notifications.
+
+        The call has no effect if the watch is already reading from the history.
+        """
         if self.place is None:
             self._go_to(sequence)
 
@@ -84,7 +89,9 @@ class WatchCursor:
         self._go_to(_LOST)
 
     def reached(self, history: History, newest: int) -> int:
-        """Return the last fully reported revision, or 0 if that revision was compacted.
+        """Return the revision up to which the watch has reported all changes.
+
+        If the history has already freed the watch's next change, the result may be 0.
 
         Args:
             history: The history.
@@ -108,7 +115,8 @@ class WatchCursor:
             end: The sequence number up to which changes were dispatched to the watches.
             newest: The revision up to which changes were dispatched to the watches.
             events_max: Maximum number of events, 1 or more.
-            readable: A function that filters keys to the readable ones; None if all are readable.
+            readable: A function that takes keys and returns the keys that the actor may read. Pass
+                None if the actor may read all keys.
         """
         if self.place is not None:
             if self.place < history.floor_sequence and not self.pending:
@@ -129,7 +137,10 @@ class WatchCursor:
         return change[REVISION] >= (self.spec.from_revision or 0) and kind in self.spec.kinds
 
     def _read_on(self, history: History, end: int) -> None:
-        """Read part of the history, while `pending` has room."""
+        """Scan up to `SCAN` changes of the history, and queue those that match the watch.
+
+        The scan stops early at the sequence number `end`, or when `pending` is full.
+        """
         place = self.place
         assert place is not None
         (low, high), pending = self.spec.bounds, self.pending
@@ -148,7 +159,11 @@ class WatchCursor:
             self._go_to(None)
 
     def _go_to(self, place: int | None, revision: int = 0) -> None:
-        """Set `place`; `revision` is that change's revision, or 0 if the change starts one."""
+        """Set `place`, the sequence number of the next change to read from the history.
+
+        `revision` is the revision of that change. `revision` may be 0 if that change is the first
+        of its revision.
+        """
         self.place = place
         self._place_revision = revision
         self.room = self.spec.pending_max if place is None and self._is_plain else 0
@@ -207,7 +222,11 @@ class WatchCursor:
 
 
 def coalesced(changes: Sequence[Change]) -> list[Change]:
-    """Return the newest change of each key, with the previous record of its oldest change."""
+    """Merge the changes of each key into one change.
+
+    The merged change is the key's newest change, except that its previous record comes from the
+    key's oldest change.
+    """
     newest: dict[str, Change] = {}
     for change in changes:
         revision, key, new, old, cause, link = change

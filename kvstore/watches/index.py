@@ -2,9 +2,9 @@
 
 A prefix that ends with the separator is found through the key's parent directories. Any other
 prefix ends in the middle of a name, and is called a partial prefix. The index records the lengths
-of the partial prefixes in each directory, and looks up the key truncated to each length. Watches
-that cover a whole directory are cached under the directory's number, so most changes cost one
-lookup, regardless of the number of watches. Ranges are kept in an interval tree.
+of the partial prefixes in each directory, and looks up the key truncated to each length. The
+watches that select every key in a directory are cached by directory number. Most changes therefore
+cost one lookup, regardless of the number of watches. Ranges are kept in an interval tree.
 """
 
 from __future__ import annotations
@@ -48,7 +48,8 @@ class WatchIndex(Generic[WatchT]):
         remembered: The cache. Position n + 1 holds the result of `remember` for directory number n,
             or UNKNOWN; position 0 holds the watches of keys without a directory. Call `forget` when
             directory numbers are reused.
-        has_more: Whether there are watches that `remember` does not return.
+        has_more: Whether any watch selects only some keys of a directory, so that callers must call
+            `more` in addition to `remember`.
     """
 
     def __init__(self, separator: str) -> None:
@@ -111,7 +112,10 @@ class WatchIndex(Generic[WatchT]):
         return found
 
     def more(self, directory: str, key: str) -> Sequence[WatchT]:
-        """Return the watches of a key, except those that cover its whole directory."""
+        """Return the watches that select `key` but are not in the result of `remember`.
+
+        These are the watches on the exact key, on ranges, and on partial prefixes in `directory`.
+        """
         found = self._by_partial(directory, key)
         found += self._exact.get(key, _EMPTY).values()
         if self._ranges:
@@ -126,8 +130,8 @@ class WatchIndex(Generic[WatchT]):
             directories: The store's directory table, in which `number` is looked up.
 
         Returns:
-            The watches; None if the directory's keys may lie in deeper directories, which have no
-            number.
+            The watches, or None if the directory is `LEVELS_MAX` levels deep. Deeper directories
+            share that directory's number, so the number does not determine the watches.
 
         Complexity: O(distinct lengths of partial prefixes in the parent directory).
         """
@@ -157,7 +161,7 @@ class WatchIndex(Generic[WatchT]):
         return watches
 
     def make_room(self, directories: int) -> None:
-        """Extend `remembered` to hold this number of directories."""
+        """Extend `remembered` so that it has a slot for each of `directories` directories."""
         missing = directories + 1 - len(self.remembered)
         if missing > 0:
             self.remembered += [UNKNOWN] * missing
@@ -165,7 +169,7 @@ class WatchIndex(Generic[WatchT]):
     # --- internals
 
     def _by_partial(self, directory: str, text: str) -> list[WatchT]:
-        """Return the watches of prefixes that end within a name in a directory.
+        """Return the watches on partial prefixes in `directory` that are prefixes of `text`.
 
         Args:
             directory: The directory.
@@ -190,7 +194,10 @@ class WatchIndex(Generic[WatchT]):
         self.has_more = bool(self._exact or self._partial or self._ranges)
 
     def _count(self, prefix: str, by: int) -> None:
-        """Add `by` to the count of partial prefixes of this length, if `prefix` is partial."""
+        """Add `by` to the number of partial prefixes with the directory and length of `prefix`.
+
+        The call has no effect if `prefix` is a whole directory name.
+        """
         directory = directory_of(prefix, self._separator)
         if directory == prefix:
             return
@@ -203,9 +210,10 @@ class WatchIndex(Generic[WatchT]):
 class _Ranges(Generic[WatchT]):
     """A set of ranges that finds the ranges containing a key.
 
-    The ranges are sorted by first key, and each node of a tree over them holds the greatest end in
-    its subtree. The tree is rebuilt only after enough changes. Until then, a search tests the added
-    ranges one by one and skips the removed ranges.
+    The ranges are stored in an interval tree, sorted by first key. Each tree node holds the
+    greatest range end in its subtree. The tree is rebuilt only after many ranges have been added or
+    removed. Between rebuilds, a search tests the added ranges one by one and skips the removed
+    ranges.
     """
 
     def __init__(self) -> None:

@@ -26,7 +26,10 @@ TIME_MAX: Final = 1e12
 
 
 class Unrestricted(StrEnum):
-    """Special actors that bypass access control. A plain `str` with the same value does not."""
+    """Special values of `actor` that bypass access control.
+
+    Only the enum members bypass access control. An equal `str` is treated as an accessor ID.
+    """
 
     UNRESTRICTED = "unrestricted"
     OMITTED = "omitted"
@@ -36,7 +39,7 @@ class Unrestricted(StrEnum):
 
 
 UNRESTRICTED: Final = Unrestricted.UNRESTRICTED
-"""The actor of a watch that belongs to the program itself: access control does not apply."""
+"""An `actor` value that bypasses access control, for watches that the program itself uses."""
 
 Actor: TypeAlias = str | None
 
@@ -44,7 +47,10 @@ CallableT = TypeVar("CallableT", bound=Callable[..., object])
 
 
 def omitted_actor_is_unrestricted(function: CallableT) -> CallableT:
-    """Make an omitted `actor` mean unrestricted access, which is the deprecated default."""
+    """Decorate a function so that omitting its `actor` argument grants unrestricted access.
+
+    Omitting `actor` is deprecated.
+    """
 
     @wraps(function)
     def call(*args: object, actor: Actor = Unrestricted.OMITTED, **kwargs: object) -> object:
@@ -65,9 +71,9 @@ class WatchSpec:
         from_revision: Report every change with this revision or a later one; 1 or more. None for
             new changes only.
         may_lag: Whether this store may lag behind the store that issued `from_revision`, as a
-            replica can. If true, the watch waits for that revision. If false, a `from_revision`
-            beyond the next revision is assumed to have been issued before the store was restored
-            from a backup, and the watch is reported as lost.
+            replica can. If true, the watch waits for that revision. If false, and `from_revision`
+            is greater than the store's next revision, the watch reports a "lost" batch. The
+            assumption is that the store was restored from an older backup.
         kinds: The kinds of event to report: "put", "delete" or both.
         previous: Whether events include the previous entry.
         keys_only: Whether to omit values.
@@ -77,8 +83,9 @@ class WatchSpec:
             events.
         pending_max: Maximum number of events queued in memory (twice as many with `coalesce`); 1 or
             more. Further events are read from the history when the watch is polled.
-        progress_interval: Seconds without a batch after which a "progress" batch reports the
-            revision reached; > 0, or None to disable progress batches.
+        progress_interval: If the watch delivers no batch for this many seconds, the watch sends a
+            "progress" batch with its current revision. The value must be positive; None disables
+            progress batches.
         actor: The accessor ID of a token. Events for keys that the token may not read are omitted.
             None is the anonymous token, as in `Store.query`. `UNRESTRICTED` may read everything.
             Omitting the argument also means `UNRESTRICTED`, but is deprecated and emits a warning
@@ -127,7 +134,7 @@ class WatchSpec:
 
     @property
     def bounds(self) -> tuple[str, str | None]:
-        """The first watched key, and the exclusive end of the range or None."""
+        """The watched range, as (first key, exclusive end). An end of None means no upper bound."""
         if self.key is not None:
             # This end is the next possible string, because a key has no NUL after its first
             # character.
@@ -163,7 +170,10 @@ def check_whole(name: str, number: object, low: int) -> None:
 
 
 def check_seconds(name: str, seconds: object) -> None:
-    """Raise unless `seconds` is a number small enough to keep millisecond precision."""
+    """Raise unless `seconds` is a number between `-TIME_MAX` and `TIME_MAX`.
+
+    Within this range, a float has millisecond precision.
+    """
     if type(seconds) not in (int, float):
         raise TypeError(f"{name} must be a number of seconds, not {type(seconds).__name__}")
     assert isinstance(seconds, (int, float))
@@ -177,7 +187,10 @@ def is_hidden(spec: WatchSpec) -> bool:
 
 
 def check_visible(spec: WatchSpec, actor: Actor) -> None:
-    """Validate the type of `actor`; raise ValueError if it is a token and the keys are hidden."""
+    """Raise TypeError if `actor` has the wrong type.
+
+    Raise ValueError if `actor` is a token's accessor ID and `spec` selects hidden keys.
+    """
     if isinstance(actor, Unrestricted):
         return
     check_actor(actor)
@@ -195,8 +208,8 @@ class WatchBatch:
             reported. "lost" means that events were compacted before they were polled, so the
             program must read the state again, at `revision` or later. "closed" means that the actor
             no longer has permission to watch.
-        revision: The last fully reported revision. Resume the watch from `revision + 1`. In a
-            "lost" batch, this is the oldest revision that can be read.
+        revision: The revision up to which the watch has reported all changes. Resume the watch from
+            `revision + 1`. In a "lost" batch, this is the oldest revision that can be read.
         events: The events, in the order of the changes. The events of one revision are in the same
             batch, unless `fragment` is set.
         more: Whether another batch is ready to be polled.
@@ -219,7 +232,7 @@ class WaitDone:
     """The outcome of a blocking query.
 
     Attributes:
-        wait: The wait ID.
+        wait: The ID of the blocking query, as returned by `Watches.wait`.
         result: The current result of the query.
         timed_out: Whether the timeout expired before anything changed.
         reset: Whether `Watches.reset` replaced the store. If true, the caller must discard the

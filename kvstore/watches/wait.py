@@ -24,12 +24,14 @@ class Wait:
         id: The wait ID.
         query: The read to execute.
         spec: The keys that the query selects, as a `WatchSpec`.
-        index: A change with a greater revision completes the wait.
-        actor: As in `WatchSpec`.
+        index: The query completes when a selected key changes at a revision greater than this
+            index.
+        actor: The actor whose permissions apply to the query, as in `WatchSpec`.
         is_ready: Whether a change occurred or the timeout expired.
         timed_out: Whether the timeout expired before any change.
         is_reset: Whether the store was replaced.
-        pending: Always empty.
+        pending: Always empty. The attribute exists so that the hub can treat a `Wait` like a
+            `WatchCursor`.
         room: Always 0, so that `notify` is called for every change.
     """
 
@@ -51,7 +53,7 @@ class Wait:
 
 
 def selected_by(query: Query) -> WatchSpec:
-    """Return a watch of the keys that a query selects."""
+    """Return a `WatchSpec` that selects the keys that `query` reads."""
     match query:
         case Get(key=key):
             return WatchSpec(key=key)

@@ -5,10 +5,10 @@ the watches of the changed keys. The hub has no callbacks and copies no changes,
 only a position in the shared history plus a bounded queue of references. A blocking query is also
 called a wait.
 
-The guarantees are the same as etcd's. Events are ordered, unique, and complete within the history.
-A batch holds whole revisions, unless a revision is too large and is marked as a fragment. A watch
-can resume from any revision in the history. A progress notification guarantees that every change up
-to its revision has been reported.
+The guarantees are the same as etcd's. Events are delivered in order and without duplicates, and no
+event is skipped unless the history was compacted. A batch holds whole revisions, unless a revision
+is too large and is marked as a fragment. A watch can resume from any revision in the history. A
+progress notification guarantees that every change up to its revision has been reported.
 
 Time comes from the caller's monotonic clock, and is used only for progress notifications and wait
 timeouts.
@@ -110,12 +110,17 @@ class Watches:
         return self._timers[0][0] if self._timers else None
 
     def ready(self) -> tuple[int, ...]:
-        """Return the IDs with something to poll, in the order in which they became ready."""
+        """Return the IDs of the watches and waits that have a batch or a result to poll.
+
+        The IDs are in the order in which the watches and waits became ready.
+        """
         self._distribute()
         return tuple(self._ready)
 
     def progress(self, watch: int) -> int:
-        """Return the last fully reported revision. A watch can resume from the following revision.
+        """Return the revision up to which a watch has reported all changes.
+
+        A new watch can resume from the following revision.
 
         For a watch whose next batch is "lost", the result may be an earlier revision, or 0.
 
@@ -133,9 +138,9 @@ class Watches:
     def publish(self, applied: Applied) -> None:
         """Record an applied command; publish each command once and in order.
 
-        This call is cheap. Changes are dispatched to the watches when the hub is next queried, or
-        once `GATHER` changes have accumulated. Changes that were applied but not published before
-        the dispatch are read from the history.
+        This call is cheap. Changes are dispatched to the watches later, at the next call such as
+        `ready` or `poll`, or once `GATHER` changes have accumulated. If a command was applied but
+        not published, the hub reads that command's changes from the history.
 
         Raises:
             TypeError: `applied` is not a return value of `Store.apply`.
@@ -210,9 +215,9 @@ class Watches:
             query: The read to execute.
             index: The index of an earlier result. A change to a selected key after this index
                 completes the wait. With -1, the wait is ready immediately. If the store has not
-                reached the index, the query waits for the store to reach it, as in Consul. After
-                restoring a backup, you should therefore pass a `timeout` and continue from the
-                index of the result.
+                reached the index, the query waits for the store to reach it, as in Consul. A store
+                that was restored from a backup may be far behind the index. In that case, pass a
+                `timeout`, and use the index of the returned result for the next query.
             now: Seconds on the caller's clock.
             timeout: Seconds after which the wait completes even without a change; 0 or more, or
                 None for no timeout.
@@ -428,7 +433,7 @@ class Watches:
                     ready[watcher.id] = None
 
     def _catch_up(self, first: int) -> None:
-        """Recheck every watch and wait after the history discarded unpublished changes."""
+        """Recheck every watch and wait, because changes were discarded before being dispatched."""
         for id_, watcher in self._all.items():
             if isinstance(watcher, Wait):
                 if self._is_news(watcher):
@@ -448,7 +453,7 @@ class Watches:
         return WaitDone(wait.id, result, wait.timed_out, wait.is_reset)
 
     def _is_news(self, wait: Wait) -> bool:
-        """Return whether anything that a query reads changed after its index."""
+        """Return whether any key that a blocking query selects changed after `wait.index`."""
         tree, spec = self._store.state.tree, wait.spec
         if spec.key is not None:
             return tree.index_of(spec.key) > wait.index
@@ -459,7 +464,10 @@ class Watches:
         return spec.prefix == directory or tree.index_between(low, high, directory) > wait.index
 
     def _is_denied(self, wait: Wait) -> bool:
-        """Return whether a query would be denied; a denied wait must not reveal changes."""
+        """Return whether the actor of a blocking query lacks permission to run the query.
+
+        Such a query must not wait for a change, because its timing would reveal the change.
+        """
         state = self._store.state
         if isinstance(wait.actor, Unrestricted) or not state.guarded:
             return False
@@ -477,7 +485,10 @@ class Watches:
         self._ready[wait.id] = None
 
     def _readable(self, spec: WatchSpec) -> tuple[Filter, bool]:
-        """Return a filter for the keys that `spec.actor` may read, and whether it may watch."""
+        """Return (filter for readable keys, whether `spec.actor` may use the watch).
+
+        The filter is None if the actor may read all keys or may not use the watch.
+        """
         state, actor = self._store.state, spec.actor
         if isinstance(actor, Unrestricted) or not state.guarded:
             return None, True
@@ -487,7 +498,10 @@ class Watches:
         return (None, False) if authorizer is None else (authorizer.filter_keys, True)
 
     def _claim(self, id_: int | None) -> int:
-        """Return an unused ID."""
+        """Return `id_`, or the next free ID if `id_` is None.
+
+        Raise `TooManyWatches` if the hub is full, or `WatchExists` if `id_` is in use.
+        """
         if id_ is not None:
             check_whole("id", id_, 0)
         if len(self._all) >= self._watches_max:
@@ -523,7 +537,10 @@ class Watches:
         heappush(self._timers, (at, self._order, id_))
 
     def _drop_stale(self) -> None:
-        """Remove stale timers from the top of the heap, or everywhere if most are stale."""
+        """Remove cancelled and superseded timers from the top of the timer heap.
+
+        If most timers in the heap are such stale timers, rebuild the heap without them.
+        """
         timers, armed = self._timers, self._armed
         if len(timers) > 2 * len(armed) + 64:
             timers[:] = [timer for timer in timers if armed.get(timer[2]) == timer[1]]

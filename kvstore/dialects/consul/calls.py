@@ -78,7 +78,7 @@ def accepted(result: Result) -> Result:
 
 
 def words_of(refusal: Refusal) -> str:
-    """Return Consul's message for a refusal, or the store's if Consul has no equivalent."""
+    """Return Consul's message for a refusal, or `str(refusal)` if Consul has no equivalent."""
     match refusal:
         case Denied():
             return "Permission denied"

@@ -30,7 +30,9 @@ def checks_of(store: Store, node: str) -> dict[str, bool] | None:
 
 
 def check_session(store: Store, node: str, checks: Sequence[str]) -> None:
-    """Require a registered node and passing checks for a session, once any node is registered.
+    """Verify that a new session's node is registered and that its health checks are passing.
+
+    If the catalog has no nodes at all, every session is accepted.
 
     Raises:
         ConsulError: The node or a check is not registered, or the check is critical.

@@ -88,7 +88,10 @@ class TxnError:
 
 @attrs.frozen
 class TxnAnswer:
-    """A transaction's results or its errors, never both. The object is falsy if it has errors."""
+    """The response to a transaction, which contains either results or errors, never both.
+
+    The response is falsy if it contains errors.
+    """
 
     results: tuple[KVPair, ...] = ()
     errors: tuple[TxnError, ...] = ()

@@ -54,7 +54,10 @@ class Consul(Sessions):
     # --- keys
 
     def kv_get(self, key: str, *, recurse: bool = False) -> tuple[int, tuple[KVPair, ...]]:
-        """Return the index for a blocking query, and the entries (empty for Consul's 404).
+        """Read a key, or with `recurse` all keys with that prefix; return (index, entries).
+
+        Pass the index to `wait` to start a blocking query. If no key matches, `entries` is empty;
+        Consul responds with status 404 in that case.
 
         Raises:
             ConsulError: `key` is empty, or the token may not read it.
@@ -62,7 +65,11 @@ class Consul(Sessions):
         return _read(self._query(_get(key, recurse=recurse)))
 
     def kv_keys(self, prefix: str = "", *, separator: str = "") -> tuple[int, tuple[str, ...]]:
-        """Return the index for a blocking query, and the keys, truncated after `separator`."""
+        """List the keys that begin with `prefix`; return (index, keys).
+
+        Each key is truncated after the first `separator` that follows the prefix. Pass the index to
+        `wait` to start a blocking query.
+        """
         result = self._query(Keys(prefix, separator))
         assert isinstance(result, KeysOk)
         return max(1, result.index), result.names
@@ -152,7 +159,7 @@ class Consul(Sessions):
         """Start a blocking query; return the ID to pass to `poll`.
 
         Args:
-            key: The key, or the prefix.
+            key: The key to wait for, or a key prefix if `recurse` is true.
             index: The index of an earlier response. If `index` is below 1, the query is ready
                 immediately.
             now: Seconds on the caller's monotonic clock.
@@ -196,7 +203,7 @@ def _get(key: str, *, recurse: bool) -> Get | Range:
 
 
 def _read(result: Result) -> tuple[int, tuple[KVPair, ...]]:
-    """Return the index, which is never 0, and the entries of a read."""
+    """Convert the result of a read to (index, entries). The index is at least 1."""
     assert isinstance(result, GetOk | RangeOk)
     entries = result.entries if isinstance(result, RangeOk) else filter(None, [result.entry])
     return max(1, result.index), tuple(map(pair, entries))

@@ -82,7 +82,10 @@ _NEVER: Final = Check("\0consul/never")
 
 
 def _both(op: KVOp, check: Check) -> Txn:
-    """Combine `check` with an existence check, because an absent key has the index 0."""
+    """Return a transaction that requires the key to exist and `check` to pass.
+
+    Without the existence check, an absent key would match the index 0.
+    """
     return Txn(then=(Check(op.key), check))
 
 
@@ -122,7 +125,10 @@ def _size(op: KVOp) -> int:
 
 
 def pre_check(store: Store, operations: Sequence[KVOp]) -> tuple[TxnError, ...]:
-    """Return the errors that Consul checks first: empty keys, and locks under a lock delay."""
+    """Return the errors that Consul detects before it runs a transaction.
+
+    These errors are an empty key, and a `lock` operation on a key whose lock delay is in effect.
+    """
     errors = []
     for place, op in enumerate(operations):
         if not op.key and op.verb != "delete-tree":

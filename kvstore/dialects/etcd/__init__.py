@@ -12,11 +12,12 @@ True
 
 A store created with `CONFIG` numbers revisions consecutively, as etcd does, instead of using log
 indexes (see `Config.counted_from`). A store created with another configuration switches permanently
-to consecutive revisions at the dialect's first write, and continues above its existing indexes.
+to consecutive revisions at the dialect's first write, and its new revisions are greater than all
+its existing indexes.
 
 The dialect differs from etcd 3.4 in these ways:
 
-- compacting at revision 1 discards nothing and may be repeated; etcd allows it once;
+- compacting at revision 1 discards nothing and may be repeated; etcd rejects a repetition;
 - a watch that starts at the compacted revision reports a deletion made at that revision; etcd omits
   that deletion;
 - sorting keeps equal values in key order; in etcd their order is undefined;

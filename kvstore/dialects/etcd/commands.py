@@ -129,7 +129,7 @@ def _condition(compare: Compare) -> Check:
 
 
 def _number(target: CompareTarget, operator: Operator, number: int) -> tuple[Operator, int | str]:
-    """Return the store's operator and operand for a comparison with a number."""
+    """Convert etcd's comparison with `number` to the operator and operand of a `Check`."""
     if target == "LEASE":
         return operator, session_of(number) if number else ""
     if number < 0:

@@ -86,7 +86,7 @@ class RangeRequest:
 
 @attrs.frozen
 class PutRequest:
-    """Write `key`. If neither `lease` nor `ignore_lease` is set, the key loses its lease."""
+    """Write `key`. If neither `lease` nor `ignore_lease` is set, any existing lease is detached."""
 
     key: bytes
     value: bytes = b""
@@ -107,7 +107,10 @@ class DeleteRangeRequest:
 
 @attrs.frozen
 class Compare:
-    """Compare a key, or every key in a range, with `value` (bytes for VALUE, else a number)."""
+    """Compare the `target` field of a key, or of every key in a range, with `value`.
+
+    `value` is bytes if the target is VALUE, and an integer for the other targets.
+    """
 
     key: bytes
     target: CompareTarget = "VERSION"
@@ -130,7 +133,10 @@ RequestOp: TypeAlias = RangeRequest | PutRequest | DeleteRangeRequest | TxnReque
 
 @attrs.frozen
 class WatchCreateRequest:
-    """Watch `key` or a range from `start_revision`. Revision 0 reports only new changes."""
+    """Watch `key`, or the range [`key`, `range_end`), for changes from `start_revision` on.
+
+    If `start_revision` is 0, the watch reports only the changes made after its creation.
+    """
 
     key: bytes
     range_end: bytes = b""

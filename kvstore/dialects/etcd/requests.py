@@ -102,14 +102,16 @@ def _check_txn(request: TxnRequest, budget: int) -> None:
 
 
 def only_reads(request: RequestOp) -> bool:
-    """Return whether etcd treats a request as a read, which the write size limit exempts."""
+    """Return whether etcd treats a request as a read. Reads are exempt from the size limit."""
     if isinstance(request, TxnRequest):
         return all(isinstance(op, RangeRequest) for op in (*request.success, *request.failure))
     return isinstance(request, RangeRequest)
 
 
 def _check_intervals(operations: Sequence[RequestOp]) -> tuple[set[str], list[_Range]]:
-    """Reject keys that are put twice, or put and deleted. Return the put keys and deleted ranges.
+    """Reject a transaction branch that puts a key twice, or both puts and deletes a key.
+
+    Return the keys that the branch puts and the ranges that the branch deletes.
 
     The `success` and `failure` branches of a nested transaction are mutually exclusive, so both may
     put the same key.

@@ -160,8 +160,8 @@ class Etcd:
     def select(self, request: RangeRequest) -> RangeOk:
         """Read keys like `range`, but return the store's result, which is cheaper to build.
 
-        This method does not fully apply `count_only`, or a `sort_target` without a `sort_order`.
-        The caller must apply those options to the result, as `range_response` does.
+        Two cases need further processing by the caller, as in `range_response`: a request with
+        `count_only`, and a request with a `sort_target` but no `sort_order`.
 
         Raises:
             EtcdError: In the same cases as `range`.
@@ -174,8 +174,9 @@ class Etcd:
         """Write a key; this always creates a new revision.
 
         Raises:
-            EtcdError: The key is empty, a required key or the lease is not found, or the request is
-                too large or has conflicting fields.
+            EtcdError: The key is empty, the lease does not exist, the key does not exist although
+                `ignore_value` or `ignore_lease` is set, or the request is too large or has
+                conflicting fields.
         """
         requests.check(request, self.max_txn_ops, self.max_request_bytes)
         if request.lease and self.store.session(session_of(request.lease)) is None:
@@ -298,9 +299,9 @@ class Etcd:
         return WatchStream(self.store, progress_interval=interval, hub=self._hub)
 
     def watched(self) -> tuple[WatchStream, ...]:
-        """Return the streams that have something new to report since the last call.
+        """Return the watch streams that have received new events or progress since the last call.
 
-        A server with many streams polls only these after each change.
+        A server with many streams needs to poll only the returned streams after each change.
         """
         return self._hub.distribute()
 
@@ -324,7 +325,7 @@ class Etcd:
         self._hub.replace(store)
 
     def note_changes(self) -> None:
-        """Queue all changes so far in their watches, so that a compaction does not lose them.
+        """Queue all unreported changes in the watches, so that a compaction does not lose them.
 
         Call this method before other code applies a command that compacts the store. The call is
         not needed otherwise, because watches read changes from the history.
@@ -356,7 +357,7 @@ class Etcd:
 
 
 def _expect(kind: type[ResultT], result: Result) -> ResultT:
-    """Return a result of the kind that was expected; raise etcd's error for a refusal."""
+    """Return `result`, which must be of type `kind`; raise etcd's error if it is a refusal."""
     result = accepted(result)
     assert isinstance(result, kind), result
     return result

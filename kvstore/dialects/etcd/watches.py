@@ -1,8 +1,8 @@
 """etcd's watch streams, which report each change once and in order.
 
-All streams of a server share one hub, so a watch uses no CPU time while none of its keys changes,
-regardless of the number of streams. Unreported changes stay in the store's history. Each watch also
-queues up to `PENDING_MAX` unreported changes, so that a compaction does not lose them.
+All streams of a server share one `WatchHub`, so a watch uses no CPU time while none of its keys
+changes, regardless of the number of streams. Unreported changes stay in the store's history. Each
+watch also queues up to `PENDING_MAX` unreported changes, so that a compaction does not lose them.
 
 Source: etcd server/etcdserver/api/v3rpc/watch.go, mvcc/watchable_store.go.
 """
@@ -49,8 +49,9 @@ class _Watch:
     Attributes:
         id: The watch ID within the stream.
         request: The request that created the watch.
-        created: The store's revision when the watch was created. Later changes are reported in one
-            response per revision.
+        created: The store's revision when the watch was created. Changes after this revision are
+            reported in one response per revision. Earlier changes are combined into larger
+            responses.
     """
 
     id: int
@@ -83,7 +84,10 @@ class WatchHub:
         return min(self.store.clock / 1000 if self._time is None else self._time, TIME_MAX)
 
     def pass_time(self, now: float) -> None:
-        """Set the local time in seconds. Unlike the store's clock, it advances without writes."""
+        """Set the hub's local time, in seconds.
+
+        The local time can advance while no command is applied, unlike the store's logical clock.
+        """
         self._time = now
 
     def begin(self, stream: WatchStream, spec: WatchSpec) -> int:
@@ -121,7 +125,10 @@ class WatchHub:
         return tuple(found)
 
     def replace(self, store: Store) -> None:
-        """Switch to another copy of the store, which must have all changes of the current store."""
+        """Switch to another copy of the store.
+
+        The new copy must contain every change that the current store contains.
+        """
         streams = dict.fromkeys(self._streams.values())
         reached = {
             number: self.watches.progress(number) for stream in streams for number in stream.numbers
@@ -145,7 +152,8 @@ class WatchStream:
         hub: The hub to share with other streams on the store; by default, a new hub.
 
     Attributes:
-        ready: The hub's numbers for the watches of this stream that have something to report.
+        ready: The numbers (as returned by `WatchHub.begin`) of this stream's watches that have
+            events or progress to report.
     """
 
     def __init__(
@@ -171,7 +179,7 @@ class WatchStream:
 
     @property
     def numbers(self) -> tuple[int, ...]:
-        """The hub's numbers for the watches of this stream."""
+        """The numbers that `WatchHub.begin` returned for this stream's watches."""
         return tuple(self._watches)
 
     def close(self) -> None:
@@ -247,7 +255,8 @@ class WatchStream:
         """Request a progress notification, which follows all changes up to the current revision.
 
         No response is queued while any watch of the stream waits for a future start revision.
-        Otherwise, a client that reconnects would resume that watch from the reported revision.
+        A notification would make a reconnecting client resume that watch from the reported
+        revision, which is before the requested start revision.
 
         Raises:
             ValueError: The stream is closed.
@@ -266,15 +275,15 @@ class WatchStream:
     # --- for the server
 
     def note_changes(self) -> None:
-        """Queue all changes so far, before a compaction discards them."""
+        """Queue all unreported changes in the watches, so that a compaction does not lose them."""
         self._hub.watches.ready()
 
     def go_on(self, reached: Mapping[int, int]) -> None:
         """Restart all watches after the hub has switched to another store.
 
         Args:
-            reached: For each watch number, the revision up to which the watch has reported
-                everything.
+            reached: For each watch number, the revision up to which the watch has reported all
+                changes.
         """
         watches = dict(self._watches)
         self._watches.clear()
@@ -287,7 +296,7 @@ class WatchStream:
             self._numbers[watch.id] = again
 
     def take_all(self) -> None:
-        """Queue the responses for all changes so far."""
+        """Queue responses for all changes that the stream's watches have not reported yet."""
         while self._take():
             pass
 
@@ -357,7 +366,7 @@ class WatchStream:
         return bool(ready)
 
     def _responses(self, number: int, watch: _Watch) -> Iterator[tuple[int, WatchResponse]]:
-        """Yield the next responses of a watch, each with the last revision in it."""
+        """Yield a watch's next responses as (last revision that the response covers, response)."""
         events, end = self._next_events(number)
         if len(set(watch.request.filters)) == len(_FILTERS):
             events = []
@@ -379,7 +388,10 @@ class WatchStream:
             yield current, WatchResponse(current, watch.id)
 
     def _next_events(self, number: int) -> tuple[list[Event], str]:
-        """Return the events of the next whole revisions, and the kind of the last batch."""
+        """Poll a watch for the events of up to `BATCH_REVISIONS` complete revisions.
+
+        Return the events, and the `kind` of the last `WatchBatch` that was polled.
+        """
         events: list[Event] = []
         room, is_cut = BATCH_REVISIONS, False
         while room or is_cut:

@@ -7,16 +7,16 @@ The dialect differs from ZooKeeper 3.8 in these ways:
 
 - "/zookeeper" does not exist, and quotas are the store's (`SetQuota`);
 - there are no access control lists, `reconfig` or `whoAmI`;
-- only pings renew a session, whereas any request does in ZooKeeper; session IDs are sequential and
-  need no password;
+- only pings renew a session, whereas in ZooKeeper any request renews the session; session IDs are
+  sequential and need no password;
 - sessions, containers and TTL nodes expire exactly at their deadline, not at the next tick or
   minute;
 - versions and sequence numbers keep increasing, whereas ZooKeeper's wrap at 31 bits;
 - a node's `version` counts at most 524,287 repeated writes; a repeated write is a second or later
   write to the node in one transaction;
 - timestamps stop advancing after the year 2527;
-- changes that code outside the dialect makes to the store trigger watches according to the net
-  effect of each command on each node;
+- if code outside the dialect changes the store, watches fire only for the net change that each
+  command makes to each node;
 - for nodes more than 30 levels deep, `pzxid` depends on the store's retained history.
 """
 

@@ -168,7 +168,7 @@ class Draft:
         return self._after.get(path, self._before[path])
 
     def _versioned(self, path: str, version: int) -> Node:
-        """Return a node; raise if it is absent or has a different version."""
+        """Return the node at `path`; raise if the node is absent or does not match `version`."""
         if not is_path(path):
             raise ZookeeperError(Code.BAD_ARGUMENTS, path)
         node = self._node(path)

@@ -1,8 +1,8 @@
 """Tracks the containers and TTL nodes that may be due for deletion.
 
 Candidates are found from the store's changes, so a tick spends no time on nodes that are not due.
-If `Expiry` was not notified of some changes to the store, it checks all containers and TTL nodes
-once.
+If `Expiry` was not notified of some changes to the store, `Expiry` recovers by scanning all
+containers and TTL nodes once.
 
 Source: ZooKeeper ContainerManager.java (getCandidates).
 """
@@ -64,7 +64,7 @@ class Expiry:
                     heappush(self._deadlines, (created + lasts, path))
 
     def may_be_due(self, time: int) -> bool:
-        """Return whether `due` has any candidates to check."""
+        """Return whether any node may have expired at `time`, so that `due` must be called."""
         if self._noticed != self._store.state.tree.history.sequence or self._suspects:
             return True
         return bool(self._deadlines) and self._deadlines[0][0] < time

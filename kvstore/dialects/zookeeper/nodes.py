@@ -1,7 +1,8 @@
 """How ZooKeeper's nodes are represented in the store.
 
-A node is stored as several keys, chosen so that the store itself maintains every field of
-ZooKeeper's stat, including when sessions end, on replicas and in snapshots. For the node /a/b:
+A node is stored as several keys, from which every field of ZooKeeper's stat can be derived. The
+stat is therefore also correct after a session ends, on replicas and in restored snapshots. For the
+node /a/b:
 
 - "/a/b", the data key, holds only the data, so that the other dialects can read the data unchanged.
   The key changes only when the data is set. The key's create and mod revisions are czxid and mzxid,
@@ -9,8 +10,9 @@ ZooKeeper's stat, including when sessions end, on replicas and in snapshots. For
   data key of an ephemeral node is owned by the node's session.
 - "/a//b", the birth key, is written once when the node is created, and is deleted with the node.
   The keys below "/a//" therefore represent the children of /a, and the revision of their last
-  change is the pzxid of /a. The birth key holds ctime and the lifetime. The birth key has the same
-  owner as the data key, so both are deleted when the owning session ends.
+  change is the pzxid of /a. The birth key holds ctime and `Node.lifetime`, which marks containers
+  and TTL nodes. The birth key has the same owner as the data key, so both are deleted when the
+  owning session ends.
 - "/a/b//" exists once the node has had a child. The key's flags count all children ever created.
   This count is ZooKeeper's hidden counter, which numbers sequential nodes and determines cversion.
 - "expiring/a/b" lists the node as a container or TTL node, so that a tick can find it.
@@ -86,7 +88,7 @@ class Node:
         return (self.stat.cversion + self.stat.numChildren) // 2
 
     def with_data(self, data: bytes | None, zxid: int, time: int) -> Node:
-        """Return the node after a `setData` request."""
+        """Return a copy of the node with the data and stat that a `setData` request produces."""
         old = self.stat
         # `attrs.evolve` takes three times as long.
         stat = Stat(
@@ -283,7 +285,9 @@ def data_update(path: str, node: Node) -> Put:
 
 
 def stored_keys(path: str, node: Node) -> Iterator[tuple[str, bytes, int, int, int, int]]:
-    """Yield the keys to import so that a persistent node has exactly the stat `node.stat`.
+    """Yield the store keys that represent a persistent node with the stat `node.stat`.
+
+    The keys are meant to be imported into a store, which preserves their revisions.
 
     Each item is (key, value, flags, create revision, mod revision, version).
     """
@@ -308,10 +312,11 @@ def _removal(path: str, node: Node) -> Iterator[Operation]:
 
 
 def _flags(node: Node) -> int:
-    """Return the flags of a node's data.
+    """Return the flags to store with a node's data key.
 
     The store increments a key's version once per transaction, but ZooKeeper increments it for each
-    `setData` in the transaction. The flags hold the difference, along with mtime.
+    `setData` in the transaction. The flags hold the difference between the two versions, the node's
+    mtime, and a bit for null data.
     """
     extra = min(node.stat.version - node.writes, _EXTRA_MAX)
     return min(node.stat.mtime, _TIME_MAX) << 20 | extra << 1 | (node.data is None)

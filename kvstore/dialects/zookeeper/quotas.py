@@ -38,7 +38,9 @@ _PAIR: Final = re.compile(rb"([A-Za-z]+)=(-?[0-9]{1,19})(?![0-9])")
 
 
 def read_limits(data: bytes) -> dict[str, int]:
-    """Parse the limits, omitting negative (unset) ones. `count` and `bytes` are soft limits.
+    """Parse the data of a `zookeeper_limits` node into a dict of limits by name.
+
+    A negative limit is unset and is omitted. The names `count` and `bytes` denote soft limits.
 
     >>> read_limits(b"count=5,bytes=-1=;byteHardLimit=-1;countHardLimit=9")
     {'count': 5, 'countHardLimit': 9}
@@ -88,7 +90,9 @@ class Allowance:
         self._added: dict[str, tuple[int, int]] = {}
 
     def take(self, request: Request, result: Result, size_before: int) -> None:
-        """Account for a request that has passed its other checks.
+        """Add a request's nodes and bytes to the quota usage, and enforce the hard limits.
+
+        The caller must already have validated the request.
 
         Args:
             request: The request.
@@ -108,7 +112,10 @@ class Allowance:
                 self._add(request.path, 0, len(request.data or b"") - size_before)
 
     def _add(self, path: str, nodes: int, size: int) -> None:
-        """Count a change against the nearest quota at or above `path`; no other quota applies."""
+        """Add `nodes` and `size` bytes to the usage of the nearest quota at or above `path`.
+
+        Quotas on more distant ancestors are ignored.
+        """
         for limited in lineage(path):
             entry = None if limited == ROOT else self._store.get(f"{QUOTAS}{limited}{_LIMITS}")
             if entry is None:

@@ -2,8 +2,9 @@
 
 Use this module to port a program from ZooKeeper, or to replace ZooKeeper in tests. Responses,
 stats, error codes and events match ZooKeeper 3.8; the package docstring lists the differences. A
-zxid is an index of the store. Every write request consumes a zxid, even if it fails, and so does
-opening or closing a session. The `nodes` module describes how nodes are stored.
+zxid is the store's index of the corresponding command. Every write request consumes a zxid, even if
+it fails, and so does opening or closing a session. The `nodes` module describes how nodes are
+stored.
 
 Time advances with the `now` (milliseconds) of each request. `tick` expires sessions, containers and
 TTL nodes.
@@ -177,8 +178,9 @@ class Zookeeper:
 
         Args:
             now: Milliseconds on the caller's clock.
-            wall: The time in milliseconds to compare with node timestamps; the logical time if
-                None. Pass `wall` if you pass `time` to `write`.
+            wall: The current time in milliseconds, which is compared with the mtime of TTL nodes.
+                None uses the logical time. If you pass `time` to `write`, pass `wall` from the same
+                clock.
             limit: The maximum number of nodes to delete. A later call deletes the rest.
 
         Returns:
@@ -215,7 +217,7 @@ class Zookeeper:
     # --- for sessions
 
     def time(self, now: int | None) -> int:
-        """Return the logical time, in milliseconds, of a request that carries `now`."""
+        """Convert a request's `now` to the store's logical time, in milliseconds."""
         clock = self.store.clock
         return clock if now is None else max(clock, now + self.store.clock_offset)
 
@@ -242,7 +244,8 @@ class Zookeeper:
             time: The timestamp for ctime and mtime, in milliseconds; the logical time if None.
             enforces_quotas: Whether to reject requests that would exceed a hard quota limit.
             size_max: The maximum size of the packet, in bytes; ZooKeeper's `jute.maxbuffer`.
-            on_result: A callback that receives the provisional result of each successful request.
+            on_result: A callback that receives the result of each successful request before the
+                transaction commits. A later request can still make the transaction fail.
 
         Returns:
             One result for each request. If any request fails, every result is an `ErrorResult`.
@@ -448,7 +451,9 @@ class Session:
         return tuple(path for path in paths if path.startswith(prefix_path))
 
     def sync(self, path: str) -> str:
-        """Return `path`, which need not exist. The call never waits, because there is no lag.
+        """Perform ZooKeeper's `sync`, and return `path`, which need not exist.
+
+        The call never waits, because the session reads directly from the store.
 
         Raises:
             ZookeeperError: BadArguments.
@@ -459,7 +464,7 @@ class Session:
     # --- watches
 
     def add_watch(self, path: str, mode: AddWatchMode) -> None:
-        """Watch a node, which need not exist, until the watch is removed.
+        """Set a persistent watch on a node, which need not exist.
 
         Raises:
             ZookeeperError: BadArguments.
@@ -478,7 +483,7 @@ class Session:
             raise ZookeeperError(Code.NO_WATCHER, path)
 
     def poll(self) -> WatchedEvent | None:
-        """Return the next event of the watches, or None."""
+        """Return the session's next watch event, or None if no event is pending."""
         return self._zookeeper.watches.poll(self.id)
 
     # --- lifecycle

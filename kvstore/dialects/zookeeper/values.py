@@ -90,7 +90,7 @@ class CreateMode(IntEnum):
 
     @property
     def has_ttl(self) -> bool:
-        """Whether the node expires some time after its last change."""
+        """Whether the node has a TTL, so that it can expire if it is not modified."""
         return self >= CreateMode.PERSISTENT_WITH_TTL
 
 
@@ -196,8 +196,9 @@ class ErrorResult:
     """The result of an operation in a failed transaction or multi-read. The object is falsy.
 
     Attributes:
-        code: The error of the operation that failed. In a transaction, earlier operations have `OK`
-            although they were rolled back. Later operations were not attempted, and have
+        code: The error of the operation that failed. In a transaction, the operations before the
+            failed operation have the code `OK`, although they were rolled back. The operations
+            after the failed operation were not attempted, and have the code
             `RUNTIME_INCONSISTENCY`.
     """
 

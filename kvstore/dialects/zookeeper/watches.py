@@ -71,7 +71,7 @@ class _Table:
         return sessions
 
     def _recursive_at(self, path: str) -> list[str]:
-        """Return the paths with recursive watches that are `path` or one of its ancestors.
+        """Return the paths, among `path` and its ancestors, that have a recursive watch.
 
         Complexity: O(levels) or O(recursive watches), whichever is less.
         """
@@ -109,7 +109,7 @@ class Watches:
         self._children.add(session, path)
 
     def add(self, session: int, path: str, mode: AddWatchMode) -> None:
-        """Notify a session of every event on a node, and on its descendants if recursive."""
+        """Add a persistent watch on a node. A recursive `mode` also covers the descendants."""
         self._data.add(session, path, mode)
         self._children.add(session, path, mode)
 
