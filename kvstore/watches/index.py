@@ -161,7 +161,7 @@ class WatchIndex(Generic[WatchT]):
         return watches
 
     def make_room(self, directories: int) -> None:
-        """Extend `remembered` so that it has a slot for each of `directories` directories."""
+        """Extend `remembered` with slots for all directory numbers below `directories`."""
         missing = directories + 1 - len(self.remembered)
         if missing > 0:
             self.remembered += [UNKNOWN] * missing
