@@ -30,6 +30,10 @@ class CannotStart(ShoalError):
     """
 
 
+#: The reason in `CannotJoin` for a member's own address. Programs compare the text.
+OWN_ADDRESS = "that is ourselves"
+
+
 class CannotJoin(ShoalError):
     """No cluster was found at any of the given addresses.
 

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 from memberlist import Address, JoinFinished
 from serfevents import Member as Peer
 from shoal.drivers.asyncio_driver import Driver
-from shoal.errors import CannotJoin, Refused
+from shoal.errors import OWN_ADDRESS, CannotJoin, Refused
 from shoal.member.log_messages import MemberLogger
 from shoal.member.options import read_advertised
 from shoal.member.seeds import due
@@ -154,7 +154,7 @@ class Discovery:
             raise ValueError("seeds is empty: pass the address of at least one member")
         contacted, reasons = await self._contact(seeds)
         if not contacted:
-            own = dict.fromkeys(map(format_address, seeds), "the seed is this member's own address")
+            own = dict.fromkeys(map(format_address, seeds), OWN_ADDRESS)
             raise CannotJoin(reasons or own)
         return contacted
 

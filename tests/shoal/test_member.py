@@ -442,7 +442,7 @@ def test_a_wrong_argument_of_a_call_is_named() -> None:
                 await a.respond(wrong, b"")
             with pytest.raises(ValueError, match="at least one member"):
                 await a.join([])
-            with pytest.raises(shoal.CannotJoin, match="this member's own address"):
+            with pytest.raises(shoal.CannotJoin, match="that is ourselves"):
                 await a.join([where(a)])
 
     play(story)

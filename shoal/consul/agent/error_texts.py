@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from shoal.errors import OWN_ADDRESS
+
 
 class ConfigurationError(Exception):
     """The configuration is invalid; the message is Consul's."""
@@ -25,11 +27,11 @@ def not_joined(reasons: Mapping[str, str]) -> str:
     Args:
         reasons: The failure reason for each address that was tried.
 
-    >>> not_joined({"10.0.0.1:8301": "that is ourselves"})
+    >>> not_joined({"10.0.0.1:8301": OWN_ADDRESS})
     ''
     """
     for where, why in reasons.items():
-        if why != "that is ourselves":
+        if why != OWN_ADDRESS:
             host = where.rpartition(":")[0].strip("[]")
             reason = "connection refused" if why == "unreachable" else why
             return several(f"Failed to join {host}: dial tcp {where}: connect: {reason}")
