@@ -206,10 +206,8 @@ class _Source:
         return list(map(self._records.__getitem__, found))
 
 
-def revision_fault(state: State, revision: int | None) -> Refusal | None:
-    """Return a refusal if `revision` cannot be read. None selects the current revision."""
-    if revision is None:
-        return None
+def revision_fault(state: State, revision: int) -> Refusal | None:
+    """Return a refusal if `revision` cannot be read."""
     if (refusal := number_fault("revision", revision)) is not None:
         return refusal
     if revision > state.newest:

@@ -262,7 +262,7 @@ class Sessions:
             responses = dict(islice(remaining, count))
             window = range(acknowledged, acknowledged + self._outstanding_max)
             if not all(serial in window for serial in responses):
-                raise ValueError(f"serials out of order in session {session}")
+                raise ValueError(f"session {session} has a serial number outside {window}")
             self._records[session] = _Record(acknowledged, responses)
             self._retained_bytes += sum(map(len, responses.values()))
         if self._expire():

@@ -144,7 +144,7 @@ def faults(servers: int = SERVERS) -> SearchStrategy[Step]:
 
 
 def _one_of(*groups: SearchStrategy[Step]) -> SearchStrategy[Step]:
-    """Return a strategy that chooses each of the strategies `groups` with equal probability.
+    """Return a strategy that chooses one of the strategies in `groups`, with equal probability.
 
     `st.one_of` would flatten nested alternatives, and so favour the groups that have more of them.
     """

@@ -472,7 +472,7 @@ class MemberCore(Running):
                 received the query. Also raised if the response is too large.
         """
         if not isinstance(query, QueryReceived):
-            raise TypeError(f"query must be a QueryReceived of `events`, not {query!r}")
+            raise TypeError(f"query must be a QueryReceived from `events()`, not {query!r}")
         self._call(self.machine.respond, query, payload)
 
     def _handle(self, output: object) -> None:

@@ -199,7 +199,7 @@ def scenarios(
     calls_max: int = 20,
     faults_max: int = 5,
 ) -> SearchStrategy[Scenario]:
-    """Return a strategy for runs with calls and faults.
+    """Return a Hypothesis strategy for scenarios of client calls and injected faults.
 
     Args:
         uses: The kinds of calls to generate, each a return value of `calls`.

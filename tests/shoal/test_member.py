@@ -438,7 +438,7 @@ def test_a_wrong_argument_of_a_call_is_named() -> None:
             ):
                 with pytest.raises((TypeError, ValueError), match=complaint):
                     call()
-            with pytest.raises(TypeError, match="query must be a QueryReceived of `events`"):
+            with pytest.raises(TypeError, match="query must be a QueryReceived from `events"):
                 await a.respond(wrong, b"")
             with pytest.raises(ValueError, match="at least one member"):
                 await a.join([])

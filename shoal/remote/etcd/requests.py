@@ -59,7 +59,7 @@ def bounds(selection: Range | Count | DeleteRange | Check) -> tuple[bytes, bytes
         stem = key.rstrip(b"\xff")
         return key or EDGE, stem[:-1] + bytes([stem[-1] + 1]) if stem else EDGE
     if selection.start is None:
-        raise ValueError("a selection needs a prefix or a start")
+        raise ValueError("a range needs `prefix` or `start`")
     key = encode_key(selection.start)
     if selection.end is None:
         return key or EDGE, EDGE

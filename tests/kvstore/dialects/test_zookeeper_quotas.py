@@ -132,3 +132,9 @@ def test_usage_is_recounted_after_unrecorded_changes(zookeeper: Zookeeper) -> No
     other.create("/a/x", b"1234")
     session.create("/a/y", b"1")
     assert zookeeper.usage.of("/a") == (before[0] + 2, before[1] + 5)
+
+
+def test_a_limits_node_shows_its_own_data(zookeeper):
+    limit(zookeeper, b"count=5,bytes=-1")
+
+    assert zookeeper.open_session().get(LIMITS)[0] == b"count=5,bytes=-1"

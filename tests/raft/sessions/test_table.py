@@ -404,3 +404,14 @@ def test_no_command_is_executed_twice_and_replicas_agree(seed: int) -> None:
     keys = [(session, serial) for session, serial, _ in one.executed]
     assert len(keys) == len(set(keys)) > 50
     assert one.executed == other.executed
+
+
+def test_acknowledging_a_long_range_keeps_the_later_responses():
+    replica = Replica()
+    session = replica.register()
+    replica.apply(Command(session, 9, 1, b"late"))
+    replica.apply(Command(session, 10, 8, b"next"))
+
+    repeated = replica.apply(Command(session, 9, 8, b"late"))
+
+    assert repeated == Duplicate(session, 9, b"did late")
