@@ -2,7 +2,8 @@
 //
 //	etcd_contender ENDPOINT lock|elect NAME ROUNDS
 //
-// In each hold it appends "g" to the key "log-NAME", by a read and an unconditional write.
+// In each hold it appends "g" to the key "log-NAME", by a read and an unconditional write. It
+// releases only when another contender is waiting, so that the holds alternate.
 package main
 
 import (
@@ -10,6 +11,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"time"
 
 	"go.etcd.io/etcd/clientv3"
 	"go.etcd.io/etcd/clientv3/concurrency"
@@ -41,6 +43,11 @@ func main() {
 		check(err)
 		_, err = client.Put(ctx, "log-"+name, fmt.Sprintf("%sg", found.Kvs[0].Value))
 		check(err)
+		for contenders := int64(0); contenders < 2; time.Sleep(time.Millisecond) {
+			line, err := client.Get(ctx, name+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
+			check(err)
+			contenders = line.Count
+		}
 		check(release(ctx))
 	}
 }
