@@ -92,6 +92,8 @@ class TooManyWatches(KvstoreError):
         self.limit = limit
 
 
+# Applications put the messages of the next two errors into replicated results, which must be equal
+# on servers of different releases. The wording of those messages therefore must not change.
 class ImportRefused(KvstoreError):
     """The imported rows are invalid: a row is malformed, missing, duplicated or out of order."""
 

@@ -573,9 +573,7 @@ class Store:
             ImportRefused: The header is not a view's header, or `since` is not None.
         """
         if since is not None:
-            raise ImportRefused(
-                f"the export has only the changes since {since}: use `continuation`"
-            )
+            raise ImportRefused(f"changes since {since} are not a whole store: use `continuation`")
         return StoreImporter(Importer(header), cls._of)
 
     def continuation(self, header: Mapping[str, Scalar], since: int | None) -> StoreImporter:
@@ -589,9 +587,7 @@ class Store:
                 this store's current state.
         """
         if since is None:
-            raise ImportRefused(
-                "the export is a whole store, not changes since an index: use `importer`"
-            )
+            raise ImportRefused("this is a whole store, not changes since an index")
         return StoreImporter(Continuation(header, since, self._state, self._digest), lambda _: self)
 
     # --- internals
@@ -689,9 +685,7 @@ class StoreImporter:
             return self._make(self._source.finish(digest))
         store = self._make(self._source.finish())
         if digest is not None and store.digest() != digest:
-            raise ImportRefused(
-                "the imported store's digest does not match the digest of the exported store"
-            )
+            raise ImportRefused("the digest is not the one of the store that was written")
         return store
 
 

@@ -26,7 +26,7 @@ _NAMES: Final = {NoneType: "None", Keep: "KEEP"}
 _ADVICE: Final[Mapping[tuple[type, type], str]] = {
     (str, bytes): ": encode it first",
     (list, tuple): ": write tuple(...) around it",
-    (str, tuple): ": write (text,) for a single string",
+    (str, tuple): ": write (text,) for a single one",
 }
 
 

@@ -88,9 +88,7 @@ def decode_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal
     """
     message = _message(data, size_max)
     if len(message) < 4:
-        raise DecodeError(
-            "truncated", f"the message has {len(message)} fields, expected at least 4"
-        )
+        raise DecodeError("truncated", f"a message of {len(message)} fields")
     kind, now, actor = message[1:4]
     # Reject a time for which `Store.apply` would raise. Such an entry would crash every replica,
     # and crash it again after each restart.
@@ -154,7 +152,7 @@ def decode_result(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Result:
     """
     message = _message(data, size_max)
     if len(message) < 2:
-        raise DecodeError("truncated", "the message has no kind number")
+        raise DecodeError("truncated", "a message without a kind")
     kind = message[1]
     form: Form[Result] | None = RESULT_FORMS.get(kind) if type(kind) is int else None
     if form is None:
@@ -167,7 +165,7 @@ def _message(data: bytes, size_max: int) -> tuple[Any, ...]:
         raise DecodeError("too-large", f"{len(data)} bytes exceed the limit of {size_max}")
     message = unpack(data)
     if type(message) is not tuple or not message:
-        raise DecodeError("malformed", "the message is not a non-empty array")
+        raise DecodeError("malformed", "a message is an array")
     version = message[0]
     if type(version) is not int or version != VERSION:
         found = number_or_type(version)

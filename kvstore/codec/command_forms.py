@@ -44,7 +44,7 @@ def _write_keep(_: Keep, __: int) -> tuple[()]:
 
 def _read_keep(value: tuple[object, ...], _: int) -> Keep:
     if value:
-        raise DecodeError("bad-field", "a field contains an array instead of a scalar")
+        raise DecodeError("bad-field", "an array where a plain value belongs")
     return KEEP
 
 

@@ -41,7 +41,7 @@ def unpack(data: bytes) -> Any:
     except (ValueError, TypeError, msgpack.UnpackException):
         # Do not use msgpack's error text: replicas must refuse an entry identically, whatever their
         # versions of msgpack.
-        raise DecodeError("malformed", "the data is not valid msgpack for this format") from None
+        raise DecodeError("malformed", "no msgpack of this format") from None
 
 
 def unpack_list(data: bytes) -> list[Any]:
@@ -64,9 +64,9 @@ def unpack_list(data: bytes) -> list[Any]:
         unpacker.feed(b"\xc0")
         elements = list(unpacker)
     except (ValueError, TypeError, msgpack.UnpackException):
-        raise DecodeError("malformed", "the data is not valid msgpack for this format") from None
+        raise DecodeError("malformed", "no msgpack of this format") from None
     if not elements or elements.pop() is not None:
-        raise DecodeError("malformed", "the last element of a list is truncated")
+        raise DecodeError("malformed", "the last element of a list is cut off")
     return elements
 
 

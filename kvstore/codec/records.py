@@ -41,6 +41,6 @@ def write_record(record: Record, _: int = 0) -> tuple[object, ...]:
 def read_record(fields: tuple[Any, ...], _: int = 0) -> Record:
     """Build a record from decoded fields, with no directory number."""
     if not is_record(fields):
-        raise DecodeError("bad-field", "an array does not have the fields of a record")
+        raise DecodeError("bad-field", "an array is not a record")
     record: Record = fields + (NO_DIRECTORY,)  # noqa: RUF005 (faster than unpacking)
     return record

@@ -61,7 +61,7 @@ def _write_errors(errors: tuple[TxnError, ...], depth: int) -> bytes:
 def _read_errors(data: bytes, depth: int) -> tuple[TxnError, ...]:
     parts = unpack_list(data)
     if tuple(map(type, parts)) != (bytes, bytes):
-        raise DecodeError("bad-field", "errors must be a list of paths and a list of refusals")
+        raise DecodeError("bad-field", "errors are a list of paths and a list of refusals")
     paths = unpack_list(parts[0])
     found = read_nested(parts[1], depth, _REFUSAL_FORMS, "refusal")
     if len(paths) != len(found):
@@ -71,10 +71,10 @@ def _read_errors(data: bytes, depth: int) -> tuple[TxnError, ...]:
 
 def _read_path(data: object) -> tuple[str | int, ...]:
     if type(data) is not bytes:
-        raise DecodeError("bad-field", "an error's path must be a list")
+        raise DecodeError("bad-field", "a path is a list")
     path = tuple(unpack_list(data))
     if any(type(step) not in {str, int} for step in path):
-        raise DecodeError("bad-field", "an error's path must contain only names and positions")
+        raise DecodeError("bad-field", "a path holds something else than names and positions")
     return path
 
 

@@ -121,7 +121,7 @@ def pair_list(name: str, types: tuple[type, type], default: object = ()) -> Fiel
     def read(data: bytes, _: int) -> tuple[Any, ...]:
         pairs = tuple(unpack_list(data))
         if not all(map(fits, pairs)):
-            raise DecodeError("bad-field", f"{name} must contain only pairs")
+            raise DecodeError("bad-field", f"{name} holds something else than pairs")
         return pairs
 
     return list_field(name, write, read, default)

@@ -168,7 +168,7 @@ class Form(Generic[Value]):
             return self.build(*values)
         except (ValueError, TypeError):
             # Omit the original error message, because it may quote a value of any length.
-            raise DecodeError("bad-field", f"the fields are not valid for {self._name}") from None
+            raise DecodeError("bad-field", f"the fields are not those of a {self._name}") from None
 
     def read_any(self, fields: object, depth: int = 0) -> Value:
         """Like `read`, but first check that `fields` is an array.
@@ -268,14 +268,14 @@ def form_field(name: str, form: Form[Any], value_type: type, default: object = R
 def _write_texts(texts: tuple[object, ...], _: int) -> bytes:
     for text in texts:
         if type(text) is not str:
-            raise TypeError(f"a list of strings cannot contain {type(text).__name__}")
+            raise TypeError(f"a list of texts cannot hold {type(text).__name__}")
     return pack_list(texts)
 
 
 def _read_texts(data: bytes, _: int) -> tuple[str, ...]:
     texts = tuple(unpack_list(data))
     if any(type(text) is not str for text in texts):
-        raise DecodeError("bad-field", "a list of strings contains another type")
+        raise DecodeError("bad-field", "a list of texts holds something else")
     return texts
 
 
@@ -305,7 +305,7 @@ def write_nested(
     for value in values:
         found = forms.get(type(value))
         if found is None:
-            raise TypeError(f"{type(value).__name__} is not allowed in a list of {what}s")
+            raise TypeError(f"{type(value).__name__} cannot stand in a list of {what}s")
         kind, form = found
         written.append((kind, *form.write(value, depth + 1)))
     return pack_list(written)
@@ -329,7 +329,7 @@ def read_nested(data: bytes, depth: int, forms: dict[int, Form[Any]], what: str)
     found = []
     for element in unpack_list(data):
         if type(element) is not tuple or not element or type(element[0]) is not int:
-            raise DecodeError("malformed", f"each {what} must be an array with its kind first")
+            raise DecodeError("malformed", f"each {what} is an array that begins with its kind")
         form = forms.get(element[0])
         if form is None:
             raise DecodeError("unsupported", f"no {what} has the number {element[0]}")

@@ -177,7 +177,7 @@ class FrameReader:
         if not MAGIC.startswith(head):
             if head[:-1] == MAGIC[:-1]:
                 raise DecodeError("unsupported", f"the major version is {head[-1]}")
-            raise DecodeError("malformed", "the data does not begin with a snapshot's signature")
+            raise DecodeError("malformed", "these are not the first bytes of a snapshot")
         if len(head) == len(MAGIC):
             self._begun = True
             self._offset = len(head)
@@ -191,7 +191,7 @@ class FrameReader:
             return None
         _, _, length = _HEAD.unpack_from(self._buffer, offset)
         if length > FRAME_SIZE_MAX:
-            raise DecodeError("too-large", f"a frame of {length} bytes exceeds the size limit")
+            raise DecodeError("too-large", f"a frame of {length} bytes")
         end: int = offset + _HEAD.size + length + _CHECKSUM.size
         return end if end <= len(self._buffer) else None
 
@@ -203,7 +203,7 @@ class FrameReader:
         if _CHECKSUM.pack(self._checksum) != frame[-_CHECKSUM.size :]:
             raise DecodeError("damaged", "a frame's checksum is wrong")
         if flags & ~(COMPRESSED | CONTINUED):
-            raise DecodeError("unsupported", f"a frame has unknown flags: {flags}")
+            raise DecodeError("unsupported", f"a frame has the flags {flags}")
         if flags & COMPRESSED:
             payload = _inflate(payload)
         if self._tag not in {None, tag}:
@@ -236,7 +236,7 @@ def _inflate(payload: bytes) -> bytes:
     except zlib.error as error:
         raise DecodeError("malformed", str(error)) from None
     if inflater.unconsumed_tail:
-        raise DecodeError("too-large", "a decompressed frame exceeds the size limit")
+        raise DecodeError("too-large", "a frame is larger than it may be when decompressed")
     if not inflater.eof or inflater.unused_data:
         raise DecodeError("malformed", "a compressed frame is truncated or has trailing bytes")
     return found

@@ -82,7 +82,7 @@ class Entries:
 
     def _add(self, rows: list[Any]) -> None:
         if set(map(type, rows)) != _ROW_TYPES or set(map(len, rows)) != _ROW_LENGTHS:
-            raise ImportRefused("an entry is not a tuple of eight fields")
+            raise ImportRefused("an entry is not a tuple of eight")
         fields = list(chain.from_iterable(rows))
         columns = [fields[place::_FIELDS] for place in range(_FIELDS)]
         self._check_types(columns)
@@ -106,7 +106,7 @@ class Entries:
     def _check_types(self, columns: list[list[Any]]) -> None:
         for column, types in zip(columns, _TYPES, strict=True):
             if types is not None and set(map(type, column)) != types:
-                raise ImportRefused("a field of an entry has the wrong type")
+                raise ImportRefused("a field of an entry is of another type")
         for lock_and_ttl in columns[LOCK_AND_TTL]:
             if lock_and_ttl is not None:
                 read_lock_and_ttl(lock_and_ttl)
@@ -115,7 +115,7 @@ class Entries:
         lengths = list(map(len, keys))
         last = self.keys[-1] if self.keys else ""
         if not (last < keys[0] and all(map(lt, keys, islice(keys, 1, None)))):
-            raise ImportRefused("the entries are not sorted by key")
+            raise ImportRefused("the entries are not in the order of keys")
         text = "\n".join(keys)
         if (
             max(lengths) > KEY_SIZE_LIMIT

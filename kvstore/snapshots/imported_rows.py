@@ -73,7 +73,7 @@ def read_record(row: Any, number: Callable[[str], int], revision_max: int, end: 
         end: The sequence number after the last change.
     """
     if type(row) is not tuple or len(row) != 8:
-        raise ImportRefused("an entry is not a tuple of eight fields")
+        raise ImportRefused("an entry is not a tuple of eight")
     key, value, flags, created, modified, version, lock_and_ttl, sequence = row
     if not (
         type(key) is str
@@ -105,7 +105,7 @@ def read_lock_and_ttl(lock_and_ttl: Any) -> None:
         or len(lock_and_ttl) != len(NO_LOCK_AND_TTL)
         or lock_and_ttl == NO_LOCK_AND_TTL
     ):
-        raise ImportRefused("an entry's lock and TTL are not a tuple of five fields")
+        raise ImportRefused("the lock and ttl of an entry are not a tuple of five")
     count, holder, since, owner, ttl = lock_and_ttl
     read_text(holder)
     read_text(owner)
@@ -115,7 +115,7 @@ def read_lock_and_ttl(lock_and_ttl: Any) -> None:
         read_number(ttl, 1)
     # A held lock may have a count of 0 (see `Config.writes_reset_locks`).
     if bool(holder) != bool(since):
-        raise ImportRefused("the lock fields of an entry are inconsistent")
+        raise ImportRefused("the lock of an entry contradicts itself")
 
 
 def read_change(
@@ -136,14 +136,14 @@ def read_change(
             records, the change shares that record object instead of holding a copy.
     """
     if type(row) is not tuple or len(row) != 6:
-        raise ImportRefused("a change is not a tuple of six fields")
+        raise ImportRefused("a change is not a tuple of six")
     revision, key, new, old, cause, link = row
     read_number(revision, 1, revision_max)
     if type(cause) is not int or cause not in _CAUSES:
         raise ImportRefused("the cause of a change is unknown")
     read_number(link, NO_LINK, end - 1)
     if type(key) is not str or (new is None and old is None):
-        raise ImportRefused("a change has neither a new nor a previous entry")
+        raise ImportRefused("a change changes nothing")
     after = None
     if new is not None:
         after = records.get(key)
@@ -157,14 +157,14 @@ def read_change(
     else:
         before = None if old is None else read_number(old, 0, end - 1)
     if after is not None and (after[KEY] != key or after[MOD_REVISION] != revision):
-        raise ImportRefused("a change and its entry differ in key or revision")
+        raise ImportRefused("a change makes an entry of another key or revision")
     return revision, key, after, before, cause, link
 
 
 def read_session(row: Any) -> tuple[Session, int | None]:
     """Return a session and its deadline."""
     if type(row) is not tuple or len(row) != 9:
-        raise ImportRefused("a session is not a tuple of nine fields")
+        raise ImportRefused("a session is not a tuple of nine")
     id_, ttl, on_end, lock_delay, bindings, name, meta, created, deadline = row
     for text in (id_, name):
         read_text(text)
@@ -231,6 +231,6 @@ def read_text(text: Any, size: int = NAME_SIZE_MAX) -> str:
 
 def _check_texts(texts: Any) -> None:
     if type(texts) is not tuple:
-        raise ImportRefused("a list of strings is not a tuple")
+        raise ImportRefused("texts are not a tuple")
     for text in texts:
         read_text(text)

@@ -107,9 +107,9 @@ class _Small:
             _check_order(section, [value.name for value in getattr(self, section)])
         _check_order("tokens", [token.accessor for token in self.tokens])
         if {key for key, _ in self.deadlines} != with_ttl:
-            raise ImportRefused("the deadlines do not match the keys that have a TTL")
+            raise ImportRefused("the deadlines are not those of the keys with a ttl")
         if not parties <= set(ids):
-            raise ImportRefused("a key refers to a session that does not exist")
+            raise ImportRefused("a key depends on a session that is not there")
         try:
             Acl().load(self.policies, self.roles, self.tokens)
         except ValueError as error:
@@ -228,7 +228,7 @@ class _Import(ABC):
         self._check_unfinished()
         place = SECTIONS.get(section, -1)
         if place < self._section:
-            raise ImportRefused(f"the section {section} is unknown or out of order")
+            raise ImportRefused(f"{section} come too late, or are not a section")
         self._section = place
         add = self._adders.get(section)
         if add is not None:
@@ -327,7 +327,7 @@ class Importer(_Import):
     def _check_tips(self) -> None:
         """Raise `ImportRefused` if the entries and the changes contradict each other."""
         if any(self._tree.records.get(key) is not self._last(key)[NEW] for key in self._tips):
-            raise ImportRefused("an entry does not match its last change")
+            raise ImportRefused("an entry is not what its last change made it")
         if any(key not in self._tips for key in self._entries.fresh):
             raise ImportRefused("the change of an entry is missing")
 
@@ -335,7 +335,7 @@ class Importer(_Import):
         live = self._entries.newest.items()
         dead = ((self._number(key), self._last(key)[REVISION]) for key in self._tree.tombstones)
         if not self._tree.directories.fits(chain(live, dead)):
-            raise ImportRefused("the directories do not match the keys")
+            raise ImportRefused("the directories are not those of the keys")
 
 
 class Continuation(_Import):

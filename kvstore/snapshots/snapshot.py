@@ -351,7 +351,7 @@ class SnapshotReader(Generic[Restored]):
             return
         if self._sink is None:
             if tag != HEADER:
-                raise DecodeError("malformed", "the snapshot does not begin with a header")
+                raise DecodeError("malformed", "a snapshot begins with its header")
             self._sink = self._begin(payload)
             return
         if tag == FOOTER:
@@ -361,7 +361,7 @@ class SnapshotReader(Generic[Restored]):
         if section is None:
             raise DecodeError("unsupported", f"no section has the tag {tag}")
         if tag < self._tag:
-            raise DecodeError("malformed", f"the section {section} is out of order")
+            raise DecodeError("malformed", f"{section} come too late")
         self._tag = tag
         rows = decode_rows(section, payload)
         self._counts[section] = self._counts.get(section, 0) + len(rows)
@@ -371,7 +371,7 @@ class SnapshotReader(Generic[Restored]):
         header: dict[str, Scalar] = {}
         for name, value in _read_pairs(payload):
             if type(value) not in _SCALARS:
-                raise DecodeError("bad-field", "the header must contain only scalar values")
+                raise DecodeError("bad-field", "the header holds something else than plain values")
             header[name] = value
         since = header.pop(_SINCE_NAME, None)
         if since is not None and type(since) is not int:
@@ -388,12 +388,12 @@ class SnapshotReader(Generic[Restored]):
             raise DecodeError("damaged", "the footer counts a different number of rows")
         digest = footer.get(_DIGEST_NAME)
         if digest is not None and type(digest) is not int:
-            raise DecodeError("bad-field", "the snapshot's digest must be an integer")
+            raise DecodeError("bad-field", "a digest is a number")
         self._digest = digest
 
 
 def _read_pairs(payload: bytes) -> list[tuple[str, Any]]:
     pairs = unpack_list(payload)
     if not all(type(pair) is tuple and len(pair) == 2 and type(pair[0]) is str for pair in pairs):
-        raise DecodeError("malformed", "the header and the footer must contain only pairs")
+        raise DecodeError("malformed", "the header or the footer holds something else than pairs")
     return pairs

@@ -251,7 +251,7 @@ def test_a_program_that_applies_a_malformed_command_gets_an_exception(
     [
         (Put("k", "v"), "Put.value must be bytes, not str: encode it first"),  # type: ignore[arg-type]
         (Txn(when=[Check("a")]), "must be tuple, not list: write tuple(...) around it"),  # type: ignore[arg-type]
-        (Touch("key"), "Touch.keys must be tuple, not str: write (text,) for a single string"),  # type: ignore[arg-type]
+        (Touch("key"), "Touch.keys must be tuple, not str: write (text,) for a single one"),  # type: ignore[arg-type]
         (Txn(then=(Noop(),)), "Txn.then cannot hold Noop()"),  # type: ignore[arg-type]
         (SessionOpen(meta=(("a",),)), "SessionOpen.meta cannot hold ('a',)"),  # type: ignore[arg-type]
         (Get(None), "Get.key must be str, not None"),  # type: ignore[arg-type]

@@ -108,7 +108,7 @@ def test_a_list_that_is_cut_off_is_malformed(elements: list[bytes], data: st.Dat
     ends = [len(pack_list(elements[:i])) for i in range(len(elements) + 1)]
     size = data.draw(st.integers(0, len(whole) - 1).filter(lambda size: size not in ends))
 
-    with pytest.raises(DecodeError, match="the last element of a list is truncated"):
+    with pytest.raises(DecodeError, match="the last element of a list is cut off"):
         unpack_list(whole[:size])
 
 
@@ -182,10 +182,10 @@ def test_values_may_hold_values() -> None:
         (FISH, ("a", 1, True, 1), "unsupported: Fish has 4 fields"),
         (FISH, (1,), "bad-field: Fish.name is of type int"),
         (FISH, ("a", True), "bad-field: Fish.length is of type bool"),
-        (FISH, ("a", -1), "bad-field: the fields are not valid for Fish"),
+        (FISH, ("a", -1), "bad-field: the fields are not those of a Fish"),
         (FISH, 5, "malformed: Fish is not an array"),
         (SHOAL, (pack_list([5]),), "malformed: Fish is not an array"),
-        (SHOAL, (b"", None, pack_list([5])), "bad-field: a list of strings contains another type"),
+        (SHOAL, (b"", None, pack_list([5])), "bad-field: a list of texts holds something else"),
     ],
 )
 def test_fields_that_are_no_value_are_refused(
@@ -200,7 +200,7 @@ def test_fields_that_are_no_value_are_refused(
 def test_a_value_with_another_type_in_it_is_not_written() -> None:
     with pytest.raises(TypeError, match=r"Fish\.name cannot be of type int"):
         FISH.write(Fish(5))  # type: ignore[arg-type]
-    with pytest.raises(TypeError, match="a list of strings cannot contain int"):
+    with pytest.raises(TypeError, match="a list of texts cannot hold int"):
         SHOAL.write(Shoal((), None, (1,)))  # type: ignore[arg-type]
 
 
@@ -241,9 +241,9 @@ def test_nested_values_are_written_with_their_kind() -> None:
     ("elements", "depth", "error"),
     [
         ([(3,)], 0, "unsupported: no animal has the number 3"),
-        ([("a",)], 0, "malformed: each animal must be an array with its kind first"),
-        ([()], 0, "malformed: each animal must be an array"),
-        ([1], 0, "malformed: each animal must be an array"),
+        ([("a",)], 0, "malformed: each animal is an array that begins with its kind"),
+        ([()], 0, "malformed: each animal is an array"),
+        ([1], 0, "malformed: each animal is an array"),
         ([], DEPTH_MAX, f"too-deep: more than {DEPTH_MAX} levels"),
     ],
 )

@@ -99,14 +99,14 @@ def test_many_rows_of_one_directory_are_looked_at_together(
         (["no tuple"], "not a tuple of eight"),
         ([row("a")[:7]], "not a tuple of eight"),
         ([(*row("a"), 1)], "not a tuple of eight"),
-        ([(b"a", *row("a")[1:])], "has the wrong type"),
-        ([row("a", value="x")], "has the wrong type"),
-        ([row("a", flags=True)], "has the wrong type"),
-        ([row("a", flags=None)], "has the wrong type"),
-        ([row("a", created=1.0)], "has the wrong type"),
-        ([row("a", modified="2")], "has the wrong type"),
-        ([row("a", version=True)], "has the wrong type"),
-        ([row("a", sequence=None)], "has the wrong type"),
+        ([(b"a", *row("a")[1:])], "of another type"),
+        ([row("a", value="x")], "of another type"),
+        ([row("a", flags=True)], "of another type"),
+        ([row("a", flags=None)], "of another type"),
+        ([row("a", created=1.0)], "of another type"),
+        ([row("a", modified="2")], "of another type"),
+        ([row("a", version=True)], "of another type"),
+        ([row("a", sequence=None)], "of another type"),
         ([row("a", flags=-1)], "out of range"),
         ([row("a", flags=UNSIGNED_MAX + 1)], "out of range"),
         ([row("a", created=0)], "out of range"),
@@ -116,16 +116,16 @@ def test_many_rows_of_one_directory_are_looked_at_together(
         ([row("a", version=INTEGER_MAX + 1)], "out of range"),
         ([row("a", sequence=-1)], "out of range"),
         ([row("a", sequence=END)], "out of range"),
-        ([row("")], "not sorted by key"),
-        ([row("b"), row("a")], "not sorted by key"),
-        ([row("a"), row("a")], "not sorted by key"),
+        ([row("")], "not in the order"),
+        ([row("b"), row("a")], "not in the order"),
+        ([row("a"), row("a")], "not in the order"),
         ([row("a\0")], "the key of an entry is not valid"),
         ([row("\ud800")], "the key of an entry is not valid"),
         ([row("x" * (KEY_SIZE_LIMIT + 1))], "the key of an entry is not valid"),
         ([row("ä" * (KEY_SIZE_LIMIT // 2 + 1))], "the key of an entry is not valid"),
-        ([row("a", lock_and_ttl=())], "lock and TTL"),
-        ([row("a", lock_and_ttl=(0, "", 0, "", None))], "lock and TTL"),
-        ([row("a", lock_and_ttl=(1, "s1", 0, "", None))], "the lock fields of an entry"),
+        ([row("a", lock_and_ttl=())], "lock and ttl"),
+        ([row("a", lock_and_ttl=(0, "", 0, "", None))], "lock and ttl"),
+        ([row("a", lock_and_ttl=(1, "s1", 0, "", None))], "the lock of an entry contradicts"),
     ],
 )  # fmt: skip
 def test_invalid_entry_is_refused_wherever_it_is(bad: list[Any], reason: str) -> None:
@@ -138,7 +138,7 @@ def test_the_order_of_keys_continues_from_batch_to_batch() -> None:
     whole = entries()
     whole.add([row("a"), row("b")])
 
-    with pytest.raises(ImportRefused, match="not sorted by key"):
+    with pytest.raises(ImportRefused, match="not in the order"):
         whole.add([row("b")])
 
 
