@@ -13,7 +13,7 @@ except in
 - `RequestPreVote`, which carries the term in which its sender would campaign, and a granted
   `RequestPreVoteResponse`, which repeats that term;
 - `Propose`, `ReadIndex` and `TransferLeadership`, which are client requests forwarded by a
-  follower. They carry term 0 and are never stale.
+  follower. They may carry term 0. They are never stale, and never change the receiver's term.
 
 Every message also has `cluster_id`: the sender's cluster ID, or "" if the ID is unknown.
 `cluster_id` is not listed in `fields` and is ignored by comparisons. A custom codec should transmit
@@ -342,7 +342,10 @@ class TransferLeadership(_Message):
 
 @attrs.define
 class ReadIndex(_Message):
-    """A follower's request for the read index of a linearizable read. Its term is 0.
+    """A follower's request for the read index of a linearizable read.
+
+    If `term` is the leader's term, the request also counts as the follower's confirmation of the
+    leadership. With any other term, including 0, the leader starts a heartbeat round.
 
     Attributes:
         request: A request ID that the response echoes; never reused, even after a restart.

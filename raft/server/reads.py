@@ -8,12 +8,18 @@ which is shared by all reads that begin before the driver polls the round's hear
 proceed once a quorum has acknowledged the round and the index is applied. A leader does not know
 the commit index until it has committed an entry of its own term, even in a single-server cluster.
 
+A follower's request is itself an acknowledgement: the request is sent after the read began, and
+carries the follower's term. If that term is the leader's term, and the two servers are a quorum,
+the leader responds without a heartbeat round. With three voters, a follower's read therefore takes
+two messages instead of six.
+
 A read is retried when the leader changes or a response may have been lost, so it fails only by
 timing out.
 
 Source: Raft dissertation 6.4; etcd-io/raft read_only.go. Deviations: rounds are numbered by the
-leader, so that a response to an earlier request cannot confirm a later one (etcd issue 20418), and
-even the leader of a single-server cluster first commits an entry of its own term.
+leader, so that a response to an earlier request cannot confirm a later one (etcd issue 20418); even
+the leader of a single-server cluster first commits an entry of its own term; and etcd always starts
+a heartbeat round for a follower's request.
 """
 
 from __future__ import annotations
@@ -22,6 +28,7 @@ from collections import deque
 
 from raft.arguments import Time
 from raft.errors import ReadRefused
+from raft.membership.quorum import VoteResult, vote_result
 from raft.messages import ReadIndex, ReadIndexResponse
 from raft.outputs import ReadFailed, ReadFailure, ReadReady, Role, SendMessage
 from raft.server.core import Core, Intent
@@ -103,12 +110,20 @@ class Reads:
 
     def _render(self, _: None) -> SendMessage | None:
         """Return the queued `ReadIndex` message. Reads that begin later need a new message."""
-        core, number = self._core, self._joinable
-        self._joinable = None
+        number, self._joinable = self._joinable, None
         if number is None:
             return None  # The leader changed, or all reads of the request have expired.
+        return SendMessage(self._request(number))
+
+    def _request(self, number: int) -> ReadIndex:
+        """Return a request for a read index.
+
+        A server that lost part of its disk may have forgotten a later term, so such a server sends
+        term 0, which confirms nothing.
+        """
+        core = self._core
         assert core.leader is not None
-        return SendMessage(ReadIndex(core.leader, core.id, 0, number))
+        return ReadIndex(core.leader, core.id, 0 if core.regressed else core.term, number)
 
     def _finish(self, number: int) -> bool:
         """Remove a finished read; return whether the read was pending."""
@@ -178,9 +193,8 @@ class Reads:
             if asked_at > long_ago or request == self._joinable:
                 return
             del self._asked[request]
-            assert core.leader is not None
             self._asked[request] = core.now, numbers
-            core.send(ReadIndex(core.leader, core.id, 0, request))
+            core.send(self._request(request))
 
     # --- the leader's part
 
@@ -223,9 +237,18 @@ class Reads:
             core.send(
                 ReadIndexResponse(message.source, core.id, core.term, message.request, 0, True)
             )
-            return
-        self._serve(message.source, message.request)
-        self.leader.rounds.confirm()
+        elif self.leader.has_committed and self._confirms_leadership(message):
+            self._answer(message.source, message.request, core.commit)
+        else:
+            self._serve(message.source, message.request)
+            self.leader.rounds.confirm()
+
+    def _confirms_leadership(self, message: ReadIndex) -> bool:
+        """Return whether the sender is in this leader's term, and the two servers are a quorum."""
+        core = self._core
+        configuration, pair = core.configuration, {core.id: True, message.source: True}
+        result = vote_result(pair, configuration.voters, configuration.voters_outgoing)
+        return message.term == core.term and result is VoteResult.WON
 
     def on_read_index_response(self, message: ReadIndexResponse) -> None:
         """Complete the reads of a request, once its read index is applied."""

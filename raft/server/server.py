@@ -57,7 +57,7 @@ from raft.stored import SnapshotFile, Stored
 
 FOLLOWER: Final = Role.FOLLOWER
 
-#: Client requests that a follower forwards. They have no term and are never stale.
+#: Client requests that a follower forwards. The term rules do not apply to them.
 _TERMLESS = frozenset((Propose, ReadIndex, TransferLeadership))
 #: Messages that only the leader of their term sends.
 _FROM_LEADERS = frozenset((AppendEntries, Heartbeat, InstallSnapshot))

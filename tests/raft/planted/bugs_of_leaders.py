@@ -149,6 +149,12 @@ BUGS = (
         ),
     ),
     Bug(
+        "any-term-confirms-read",
+        "A follower's read request confirms the leader even if the follower is in another term.",
+        (Edit(_READS + "_confirms_leadership", "message.term == core.term and ", ""),),
+        ("server.test_reads::test_a_request_from_another_term_does_not_confirm_the_leader",),
+    ),
+    Bug(
         "single-voter-read",
         "A server alone answers reads before it has committed an entry of its term: after a "
         "restart it does not know what it had acknowledged.",

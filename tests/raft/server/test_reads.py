@@ -125,6 +125,63 @@ def test_followers_reads_between_two_polls_share_one_request() -> None:
     assert [ready.read for ready in of(ReadReady, servers.events["b"])] == reads
 
 
+def responses_to_read(servers, name):
+    """Begin a read on a follower, and return what the leader sends when the request arrives."""
+    servers[name].read(servers.now)
+    [request] = sent(drain(servers[name]))
+    servers["a"].receive(request, servers.now)
+    return {type(message) for message in sent(drain(servers["a"]))}
+
+
+@pytest.mark.parametrize(
+    ("configuration", "expected"),
+    [
+        (Configuration(voters=("a", "b", "c")), ReadIndexResponse),
+        (Configuration(voters=("a", "b", "c", "d")), Heartbeat),
+        (Configuration(voters=("a", "c", "d"), learners=("b",)), Heartbeat),
+        (Configuration(voters=("a", "b", "c"), voters_outgoing=("a", "c", "d")), Heartbeat),
+    ],
+)
+def test_a_followers_read_needs_no_round_if_follower_and_leader_are_a_quorum(
+    configuration, expected
+):
+    servers = led(*configuration.members, configuration=configuration)
+
+    assert responses_to_read(servers, "b") == {expected}
+
+
+@pytest.mark.parametrize("offset", [-1, 1])
+def test_a_request_from_another_term_does_not_confirm_the_leader(offset):
+    servers = led()
+    term = servers["a"].term
+
+    servers["a"].receive(ReadIndex("a", "b", term + offset, 1), servers.now)
+
+    assert {type(message) for message in sent(drain(servers["a"]))} == {Heartbeat}
+    assert servers["a"].term == term
+
+
+def test_a_followers_request_waits_until_the_leader_has_committed_an_entry_of_its_term():
+    server = machine("a", config=Config(pre_vote=False))
+    server.campaign(0.0)
+    persist_all(server)
+    server.receive(RequestVoteResponse("a", "b", 2, True), 0.0)
+
+    server.receive(ReadIndex("a", "b", 2, 1), 0.0)
+
+    assert server.role is Role.LEADER
+    assert of(ReadIndexResponse, sent(persist_all(server))) == []
+
+
+def test_a_request_from_a_follower_that_lost_entries_does_not_confirm_the_leader():
+    servers = led()
+    beyond = servers["b"].last_index + 1
+    servers["b"].receive(Heartbeat("b", "a", servers["a"].term, 0, beyond, 0), servers.now)
+    persist_all(servers["b"], servers.now)
+
+    assert responses_to_read(servers, "b") == {Heartbeat}
+
+
 def test_a_learners_answer_confirms_nothing() -> None:
     configuration = Configuration(voters=("a", "b", "c"), learners=("d",))
     servers = led("a", "b", "c", "d", configuration=configuration)
