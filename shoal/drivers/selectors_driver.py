@@ -66,7 +66,12 @@ class Driver(Generic[_M]):
     ) -> None:
         self._udp, self._tcp = bind(host, port)
         self.address = local_address(self._tcp)
-        self.machine = make(self.address, time.monotonic())
+        try:
+            self.machine = make(self.address, time.monotonic())
+        except BaseException:
+            self._udp.close()
+            self._tcp.close()
+            raise
         self._on_event = on_event
         self._streams: dict[int, Stream] = {}
         self._selector = selectors.DefaultSelector()

@@ -104,7 +104,12 @@ class Driver(Generic[_M]):
         self._udp.settimeout(TICK)
         self._tcp.settimeout(TICK)
         self.address = local_address(self._tcp)
-        self.machine = make(self.address, time.monotonic())
+        try:
+            self.machine = make(self.address, time.monotonic())
+        except BaseException:
+            self._udp.close()
+            self._tcp.close()
+            raise
         self._on_event = on_event  # called on the owner thread
         self._inbox: queue.Queue[Callable[[], object]] = queue.Queue(INBOX)
         self._streams: dict[int, Stream] = {}

@@ -426,6 +426,18 @@ def test_a_taken_port_is_an_error_and_leaves_nothing_behind(start: Start) -> Non
     assert threading.active_count() == threads
 
 
+@pytest.mark.parametrize("module", [selectors_driver, threads_driver])
+def test_the_port_is_free_again_if_the_machine_cannot_be_created(module):
+    def make(address, now):
+        raise ValueError(address[1])
+
+    with pytest.raises(ValueError, match=r"^\d+$") as raised:  # the traceback holds the driver
+        module.Driver(make, print)
+
+    for sock in bind("127.0.0.1", raised.value.args[0]):
+        sock.close()
+
+
 def test_a_port_taken_for_tcp_alone_is_an_error_too() -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
