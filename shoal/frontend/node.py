@@ -38,7 +38,7 @@ class FrontendNode(NodeCore):
 
     Attributes:
         copy: The local replica, which may be out of date.
-        on_change: Called once per event-loop iteration in which the replica may have changed.
+        on_change: Called after each batch of entries, before the node sends the responses.
         on_failure: Called when the node has stopped unexpectedly, for example after a disk error.
     """
 
@@ -49,7 +49,6 @@ class FrontendNode(NodeCore):
 
     on_change: Callable[[], None] | None = None
     on_failure: Callable[[NotRunning], None] | None = None
-    _will_report = False
     _store: ReplicatedStore  # kept for requests that arrive during shutdown
 
     def _make(self, bound: Address, now: float) -> NodeMachine:
@@ -58,7 +57,8 @@ class FrontendNode(NodeCore):
         self._store = machine.store
         self.copy = cast("FrontendReplica", machine.store.replica)
         self.copy.changed = self._copy_changed
-        self._moved = asyncio.Event()
+        self._moved: asyncio.Event | None = None  # exists only while `until` is waiting
+        self._will_report = False
         self._probes: dict[int, asyncio.Future[bool]] = {}
         return machine
 
@@ -68,14 +68,15 @@ class FrontendNode(NodeCore):
             self.on_failure(reason)
 
     def _copy_changed(self) -> None:
-        if not self._will_report:
+        if not self._will_report and self._service is not None:
             self._will_report = True
-            asyncio.get_running_loop().call_soon(self._report_change)
+            self._service.defer(self._report_change)
 
     def _report_change(self) -> None:
         self._will_report = False
-        moved, self._moved = self._moved, asyncio.Event()
-        moved.set()
+        if self._moved is not None:
+            self._moved.set()
+            self._moved = None
         if self.on_change is not None:
             self.on_change()
 
@@ -182,4 +183,5 @@ class FrontendNode(NodeCore):
     async def until(self, holds: Callable[[], bool]) -> None:
         """Wait until a condition on the local replica holds."""
         while not holds():
+            self._moved = self._moved or asyncio.Event()
             await self._moved.wait()

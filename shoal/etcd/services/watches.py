@@ -17,7 +17,7 @@ from kvstore.dialects.etcd.watches import WatchStream
 from shoal.etcd.messages import pb
 from shoal.etcd.services.backend import Backend, parsed
 from shoal.etcd.state.permissions import READ
-from shoal.etcd.web.calls import Exchange, Method
+from shoal.etcd.web.calls import Call, Exchange, Method
 from shoal.etcd_api.translation import event, watch_create_request
 
 
@@ -30,13 +30,13 @@ class Watching:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._wakeups: dict[WatchStream, asyncio.Event] = {}
+        self._wakeups: dict[WatchStream, Callable[[], None]] = {}
 
     def changed(self) -> None:
         """After a change of the replica, wake the watch streams that have events to send."""
         for stream in self._backend.etcd.watched():
-            if (wakeup := self._wakeups.get(stream)) is not None:
-                wakeup.set()
+            if (wake := self._wakeups.get(stream)) is not None:
+                wake()
 
     @property
     def stream_count(self) -> int:
@@ -66,7 +66,7 @@ class Watching:
                 await wakeup.wait()
             return response
 
-        self._wakeups[stream] = wakeup
+        self._wakeups[stream] = wakeup.set
         try:
             stream.create(request)
             stream.poll()  # the confirmation
@@ -84,38 +84,68 @@ class Watching:
 
         The stream stays open after the client has finished sending requests.
         """
-        stream, wakeup = self._backend.etcd.watch(), asyncio.Event()
-        rights = _Rights(self._backend, call)
-        self._wakeups[stream] = wakeup
-        fragmented: set[int] = set()
-        reading = asyncio.create_task(self._read(call, stream, wakeup, fragmented, rights))
+        served = _WatchCall(self._backend, call)
+        self._wakeups[served.stream] = served.wake
+        try:
+            await served.run()
+        finally:
+            del self._wakeups[served.stream]
+            served.stream.close()
+
+
+class _WatchCall:
+    """One client's call: reads the client's requests, and sends the responses of its watches.
+
+    Attributes:
+        stream: The call's watches.
+    """
+
+    def __init__(self, backend: Backend, call: Exchange) -> None:
+        self._backend = backend
+        self._call = call
+        self._rights = _Rights(backend, call)
+        self.stream = backend.etcd.watch()
+        self._wakeup = asyncio.Event()
+        self._fragmented: set[int] = set()  # the watches whose responses may be split
+        self._is_idle = False  # whether `run` is waiting, with no response partly sent
+
+    async def run(self) -> None:
+        """Serve the call until the task is cancelled."""
+        stream, reading = self.stream, asyncio.create_task(self._read())
         try:
             while True:
-                wakeup.clear()
+                self._wakeup.clear()
                 if reading.done():
                     reading.result()
-                for lost in rights.lost(stream):
+                for lost in self._rights.lost(stream):
                     stream.cancel(lost, is_denied=True)
                 while (response := stream.poll()) is not None:
-                    for message in self._messages(response, response.watch_id in fragmented):
-                        await call.send(message.SerializeToString())
-                    if response.canceled and response.watch_id not in stream:
-                        fragmented.discard(response.watch_id)
-                await wakeup.wait()
+                    for message in self._encode(response):
+                        await self._call.send(message)
+                self._is_idle = True
+                await self._wakeup.wait()
+                self._is_idle = False
         finally:
             reading.cancel()
-            del self._wakeups[stream]
-            stream.close()
 
-    async def _read(
-        self,
-        call: Exchange,
-        stream: WatchStream,
-        wakeup: asyncio.Event,
-        fragmented: set[int],
-        rights: _Rights,
-    ) -> None:
-        """Process the client's requests on a stream."""
+    def wake(self) -> None:
+        """Send new events now, so that they share a socket write with the responses to writes.
+
+        The events are left to `run` if the client reads slowly, if the client uses the JSON
+        gateway, or if permissions must be checked again.
+        """
+        call = self._call
+        if self._is_idle and isinstance(call, Call) and self._rights.is_current:
+            while not call.is_congested:
+                if (response := self.stream.poll()) is None:
+                    return
+                for message in self._encode(response):
+                    call.send_nowait(message)
+        self._wakeup.set()
+
+    async def _read(self) -> None:
+        """Process the client's requests."""
+        call, stream, fragmented = self._call, self.stream, self._fragmented
         try:
             async for data in call.messages():
                 message: Any = parsed(pb.WatchRequest, data)
@@ -124,7 +154,7 @@ class Watching:
                     await self._backend.until_acknowledged()
                 if kind == "create_request":
                     request = message.create_request
-                    if reason := rights.refusal(request):
+                    if reason := self._rights.refusal(request):
                         id_ = stream.refuse(reason)
                     else:
                         id_ = stream.create(watch_create_request(request))
@@ -136,12 +166,15 @@ class Watching:
                     stream.cancel(message.cancel_request.watch_id)
                 elif kind == "progress_request":
                     stream.progress()
-                wakeup.set()
+                self._wakeup.set()
         finally:
-            wakeup.set()
+            self._wakeup.set()
 
-    def _messages(self, response: WatchResponse, may_cut: bool) -> Iterator[Any]:
-        """Yield a response, in fragments if it is large and the client accepts fragments."""
+    def _encode(self, response: WatchResponse) -> Iterator[bytes]:
+        """Yield an encoded response, in fragments if it is large and the client accepts them."""
+        may_cut = response.watch_id in self._fragmented
+        if response.canceled and response.watch_id not in self.stream:
+            self._fragmented.discard(response.watch_id)
         message = pb.WatchResponse(
             header=self._backend.header(response.revision),
             watch_id=response.watch_id,
@@ -160,13 +193,13 @@ class Watching:
                     and message.events
                 ):
                     message.fragment = True
-                    yield message
+                    yield message.SerializeToString()
                     del message.events[:]
                     message.fragment, size = False, change.ByteSize()
                 message.events.append(change)
         else:
             message.events.extend(events)
-        yield message
+        yield message.SerializeToString()
 
 
 class _Rights:
@@ -187,11 +220,16 @@ class _Rights:
             return f"rpc error: code = {name} desc = {error.message}"
         return ""
 
+    @property
+    def is_current(self) -> bool:
+        """Whether no user or role has changed since the last call of `lost`."""
+        return self._backend.users.revision == self._seen
+
     def lost(self, stream: WatchStream) -> list[int]:
         """Return the watches for which the user no longer has permission."""
-        users = self._backend.users
-        if users.revision == self._seen:
+        if self.is_current:
             return []
+        users = self._backend.users
         self._seen = users.revision
         self._user = self._user or self._backend.user(self._caller)
         lost = []

@@ -124,11 +124,20 @@ class Call:
 
         If the message has to be queued, wait until the stream's queue is empty.
         """
-        self._connection.sender.send(self._stream, _framed(message), head=self._head())
-        if self._stream.waiting:
+        self.send_nowait(message)
+        if self.is_congested:
             self._with_room = event = asyncio.Event()
             self._stream.drained = event.set
             await event.wait()
+
+    def send_nowait(self, message: bytes) -> None:
+        """Send or queue a message. The caller must stop sending while `is_congested` is true."""
+        self._connection.sender.send(self._stream, _framed(message), head=self._head())
+
+    @property
+    def is_congested(self) -> bool:
+        """Whether earlier messages are queued because the client does not read fast enough."""
+        return bool(self._stream.waiting)
 
     # --- for the connection
 

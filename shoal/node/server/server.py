@@ -111,6 +111,7 @@ class StoreServer:
         self.warnings = RateLimitedLog(logger, machine.name)
         self._is_sealed = False  # whether plaintext is permanently disabled
         self._answered: list[Answering] = []
+        self._deferred: list[Callable[[], None]] = []
         self._waiting: dict[int, Reply] = {}
         self._relayed: dict[int, asyncio.Task[None]] = {}
         self._relay_numbers = count(_RELAYED)
@@ -246,6 +247,14 @@ class StoreServer:
             self._is_scheduled = True
             self._loop.call_soon(self._flush)
 
+    def defer(self, callback: Callable[[], None]) -> None:
+        """Run `callback` in the next flush, after entries are applied and before data is sent.
+
+        Data that the callback queues for a client therefore shares a write with the responses.
+        """
+        self._deferred.append(callback)
+        self.schedule_flush()
+
     def _schedule_member(self) -> None:
         """Schedule a flush that also handles the outputs of the gossip protocols."""
         self._is_member_due = True
@@ -289,8 +298,12 @@ class StoreServer:
         self._is_scheduled = True  # outputs produced in the meantime are handled below
         try:
             store = self._store
-            while (output := store.poll()) is not None:
-                self.take(output)
+            while True:
+                while (output := store.poll()) is not None:
+                    self.take(output)
+                if not self._deferred:
+                    break
+                self._deferred.pop(0)()
             if self._is_member_due:
                 self._is_member_due = False
                 self._pump()
@@ -299,6 +312,8 @@ class StoreServer:
                 self.objects.flush()
         finally:
             self._is_scheduled = False
+        if self._deferred:  # handling the gossip outputs has applied more entries
+            self.schedule_flush()
         if self._answered:
             self._write_answers()
         if self._outgoing:

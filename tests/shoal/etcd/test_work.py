@@ -1,16 +1,19 @@
 """The work that frequent requests cause, counted instead of timed."""
 
 import asyncio
+from types import SimpleNamespace
 from unittest import mock
 
 from shoal.etcd.http2.frames import ACK, PING, PREFACE, frame
+from shoal.etcd.http2.sending import Sender, Stream
 from shoal.etcd.messages import pb
+from shoal.etcd.services.watches import Watching
 from shoal.etcd.settings import make_settings
 from shoal.etcd.state.replica import EtcdReplica
 from shoal.etcd.state.requests import encode_request
 from shoal.etcd.state.usage import Usage
 from shoal.etcd.web import port
-from shoal.etcd.web.calls import Telemetry
+from shoal.etcd.web.calls import Call, Caller, Telemetry
 
 
 def test_a_ping_soon_after_another_is_acknowledged_later_and_in_order(monkeypatch):
@@ -50,3 +53,51 @@ def test_the_size_is_computed_once_for_a_batch_of_writes():
             batched.run(request, 0)
         assert {batched.state.usage.size for _ in requests} == {sizes[-1]}
     assert update.call_count == 1
+
+
+def test_watch_events_need_no_task_and_a_slow_client_gets_all_of_them_later():
+    replica, settle = EtcdReplica(), lambda: asyncio.sleep(0.01)
+    watching = Watching(
+        SimpleNamespace(
+            etcd=replica.state.etcd,
+            users=replica.state.users,
+            user=lambda _: "",
+            header=lambda revision: pb.ResponseHeader(revision=revision),
+            until_acknowledged=lambda: asyncio.sleep(0),
+        )
+    )
+    written = bytearray()
+    sender, stream = Sender(written.extend, lambda: None), Stream(1, 1 << 20)
+    sender.streams[1] = stream
+
+    def put(value):
+        request = pb.PutRequest(key=b"key", value=value).SerializeToString()
+        replica.run(encode_request("Put", "", request)[1:], 0)
+        watching.changed()
+        sender.flush()
+
+    async def scenario():
+        [method] = watching.methods()
+        call = Call(mock.Mock(sender=sender), stream, method, Caller({}), Telemetry(), 1 << 20)
+        request = pb.WatchRequest(create_request={"key": b"key"}).SerializeToString()
+        call.received(len(request).to_bytes(5, "big") + request)
+        call.run()
+        while not sender.has_responded:
+            await settle()
+        put(b"<first>")
+        assert b"<first>" in written
+
+        sender.has_room = False
+        values = [b"<%d>" % number for number in range(20)]
+        for value in values:
+            put(value)
+        assert len(stream.waiting) == 1
+        sender.has_room = True
+        async with asyncio.timeout(10):
+            while values[-1] not in written:
+                sender.flush()
+                await settle()
+        assert sorted(values, key=written.index) == values
+        call.task.cancel()
+
+    asyncio.run(scenario())
