@@ -21,6 +21,7 @@ from shoal.etcd.serving import Server
 from shoal.etcd.settings import Settings, make_settings
 from shoal.etcd.snapshots.restoring import prepare
 from shoal.frontend.restarts import serve
+from shoal.process.garbage import collect_less_often
 from shoal.process.logs import printed_log
 from shoal.process.run import run
 from shoal.process.systemd import notify
@@ -69,6 +70,7 @@ def run_command(arguments: Sequence[str], program: str) -> int:
     if snapshot:
         return _restore(Path(snapshot), settings.data_dir, bump_revision)
     with printed_log(settings.log_level):
+        collect_less_often()
         return run(_serve(settings))
 
 

@@ -13,6 +13,7 @@ from typing import Final
 
 from shoal.frontend.restarts import serve
 from shoal.net.addresses import format_address
+from shoal.process.garbage import collect_less_often
 from shoal.process.logs import printed_log
 from shoal.process.run import run
 from shoal.zookeeper.originals.importing import import_directory
@@ -45,6 +46,7 @@ def run_command(arguments: Sequence[str], program: str) -> int:
             print(_HELP.format(program=program), file=sys.stderr)
             return 2
     with printed_log("INFO"):
+        collect_less_often()
         return run(_serve(settings))
 
 

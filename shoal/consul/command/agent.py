@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import inspect
 import logging
 import logging.handlers
@@ -27,6 +26,7 @@ from shoal.consul.agent.serving import ServingAgent
 from shoal.consul.agent.settings import Settings
 from shoal.consul.command.line import Command, Option, usage
 from shoal.errors import ShoalError
+from shoal.process.garbage import collect_less_often
 from shoal.process.systemd import notify
 
 LOGGER = logging.getLogger("shoal.consul")
@@ -46,11 +46,7 @@ def run(arguments: Sequence[str]) -> int:
         settings = read_command_line(arguments)
         log_to_file(settings)
         log = log_to_output(settings.log_level)
-        # Most objects are long-lived: collect garbage rarely, and skip the imported
-        # modules.
-        gc.collect()
-        gc.freeze()
-        gc.set_threshold(10_000, 100, 50)
+        collect_less_often()
         allow_many_files()
         with process_id(settings.pid_file):
             return asyncio.run(_live(settings, arguments, log))
