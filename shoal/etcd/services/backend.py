@@ -38,6 +38,10 @@ QUOTA: Final = 2 << 30
 #: Seconds between checks of the database size against the quota.
 QUOTA_INTERVAL: Final = 0.5
 
+#: Bytes by which the database is assumed to grow at most between two periodic checks. A write
+#: computes the exact size only if the last known size is within this distance of the quota.
+QUOTA_MARGIN: Final = 256 << 20
+
 #: Requests that are rejected when the quota is exceeded.
 _GROWING: Final = ("Put", "Txn", "LeaseGrant", f"{LARGE}Put", f"{LARGE}Txn")
 
@@ -70,6 +74,7 @@ class Backend:
         self.node = node
         self.settings = settings
         self.quota = settings.quota_backend_bytes or QUOTA
+        self._known_size = self.size  # at the last periodic check
         self._acknowledged = 0  # the highest revision in a response to a client
         self.tokens = Tokens(lambda: self.users, settings.auth_token_ttl)
         self._by_certificate = settings.client_cert_auth
@@ -167,7 +172,8 @@ class Backend:
     def change(self, method: str, message: bytes, caller: Caller) -> Awaitable[bytes]:
         """Replicate a request through the log; return the response."""
         request = encode_request(method, self.user(caller), message)
-        if method in _GROWING and 0 < self.quota < self.size + len(message):
+        is_near = 0 < self.quota < self._known_size + QUOTA_MARGIN
+        if is_near and method in _GROWING and self.quota < self.size + len(message):
             return self._change_beyond(request)
         return self.node.begin_change(request, self._answer)
 
@@ -185,11 +191,10 @@ class Backend:
         Raise the NOSPACE alarm if the size has grown and exceeds this server's quota. The periodic
         check is needed because writes through other servers also increase the size.
         """
-        size = self.size
         while True:
             await asyncio.sleep(QUOTA_INTERVAL)
-            previous, size = size, self.size
-            if 0 < self.quota < size and size > previous:
+            previous, self._known_size = self._known_size, self.size
+            if 0 < self.quota < self._known_size and self._known_size > previous:
                 await self._raise_nospace()
 
     async def _raise_nospace(self) -> None:
