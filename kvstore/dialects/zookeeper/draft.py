@@ -11,8 +11,6 @@ from __future__ import annotations
 
 from typing import Final, assert_never
 
-import attrs
-
 from kvstore.commands import Operation
 from kvstore.dialects.zookeeper.nodes import (
     CONTAINER,
@@ -79,18 +77,16 @@ class Draft:
         Raises:
             ZookeeperError: The request failed; the draft must not be used again.
         """
-        match request:
-            case CreateRequest():
-                return self._create(request)
-            case DeleteRequest():
-                return self._delete(request)
-            case SetDataRequest():
-                return self._set_data(request)
-            case CheckVersionRequest():
-                self._versioned(request.path, request.version)
-                return CheckResult()
-            case _:
-                assert_never(request)
+        if isinstance(request, CreateRequest):  # faster than `match`
+            return self._create(request)
+        if isinstance(request, DeleteRequest):
+            return self._delete(request)
+        if isinstance(request, SetDataRequest):
+            return self._set_data(request)
+        if isinstance(request, CheckVersionRequest):
+            self._versioned(request.path, request.version)
+            return CheckResult()
+        assert_never(request)
 
     def size(self, path: str) -> int:
         """Return the size of a node's data after the requests so far."""
@@ -132,7 +128,7 @@ class Draft:
         stat = Stat(zxid, zxid, time, time, 0, 0, 0, owner, size, 0, zxid)
         lifetime = CONTAINER if mode is CreateMode.CONTAINER else ttl or 0
         self._after[path] = Node(request.data, stat, lifetime)
-        self._put_parent(parent_path, parent, 1)
+        self._after[parent_path] = parent.with_children(1, zxid)
         self._report(EventType.CREATED, path)
         self._report(EventType.CHILDREN_CHANGED, parent_path)
         return CreateResult(path, stat)
@@ -149,7 +145,7 @@ class Draft:
         if node.stat.numChildren:
             raise ZookeeperError(Code.NOT_EMPTY, path)
         self._after[path] = None
-        self._put_parent(parent_path, parent, -1)
+        self._after[parent_path] = parent.with_children(-1, self._zxid)
         self._report(EventType.DELETED, path)
         self._report(EventType.CHILDREN_CHANGED, parent_path)
         return DeleteResult()
@@ -176,16 +172,6 @@ class Draft:
             raise ZookeeperError(Code.NO_NODE, path)
         _check_version(node, version, path)
         return node
-
-    def _put_parent(self, path: str, parent: Node, more: int) -> None:
-        """Update the stat of `parent` after a child was added (`more=1`) or removed (-1)."""
-        stat = attrs.evolve(
-            parent.stat,
-            cversion=parent.stat.cversion + 1,
-            numChildren=parent.stat.numChildren + more,
-            pzxid=self._zxid,
-        )
-        self._after[path] = Node(parent.data, stat, parent.lifetime, parent.writes)
 
     def _report(self, what: EventType, path: str) -> None:
         self.events.append(WatchedEvent(what, path))

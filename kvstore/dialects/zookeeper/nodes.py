@@ -32,8 +32,8 @@ from typing import Final
 import attrs
 
 from kvstore.commands import Delete, Operation, Put
-from kvstore.dialects.zookeeper.values import Stat
-from kvstore.entry import FLAGS, KEY, LOCK_AND_TTL, OWNER, VALUE
+from kvstore.dialects.zookeeper.values import ANY_VERSION, Stat
+from kvstore.entry import FLAGS, KEY, OWNER, VALUE, VERSION, Record
 from kvstore.keys import prefix_end
 from kvstore.store import Store
 
@@ -66,9 +66,9 @@ _INVALID: Final = re.compile(
 )
 
 
-@attrs.frozen
+@attrs.define
 class Node:
-    """One node.
+    """One node. Instances are never modified; a frozen class would be slower to construct.
 
     Attributes:
         data: The node's data, or None for ZooKeeper's null.
@@ -106,6 +106,24 @@ class Node:
         )
         return Node(data, stat, self.lifetime, self.writes)
 
+    def with_children(self, more: int, zxid: int) -> Node:
+        """Return a copy of the node after a child was added (`more=1`) or removed (-1)."""
+        old = self.stat
+        stat = Stat(
+            old.czxid,
+            old.mzxid,
+            old.ctime,
+            old.mtime,
+            old.version,
+            old.cversion + 1,
+            old.aversion,
+            old.ephemeralOwner,
+            old.dataLength,
+            old.numChildren + more,
+            zxid,
+        )
+        return Node(self.data, stat, self.lifetime, self.writes)
+
 
 # --- paths
 
@@ -119,7 +137,7 @@ def is_path(path: str) -> bool:
     if path == ROOT:
         return True
     if path.isascii() and path.isprintable() and "/." not in path:
-        return path.startswith("/") and not path.endswith("/") and "//" not in path
+        return path[:1] == "/" != path[-1] and "//" not in path
     return path.startswith("/") and not path.endswith("/") and _INVALID.search(path) is None
 
 
@@ -166,7 +184,8 @@ def path_of_birth(key: str) -> str | None:
 
 
 def _birth(path: str) -> str:
-    return children_prefix(parent_of(path)) + path[path.rindex("/") + 1 :]
+    parent, _, name = path.rpartition("/")
+    return f"{parent}//{name}"
 
 
 # --- reading and writing
@@ -177,32 +196,37 @@ def read_node(store: Store, path: str) -> Node | None:
 
     Complexity: O(log n), regardless of the number of children.
     """
+    record = store.state.tree.records.get(path)
+    return None if record is None or not is_path(path) else _node_of(store, record)
+
+
+def _node_of(store: Store, record: Record) -> Node:
+    """Return the node whose data key has the given record."""
     tree = store.state.tree
     records = tree.records
-    record = records.get(path) if is_path(path) else None
-    if record is None:
-        return None
-    _, value, flags, czxid, mzxid, writes, _, _, _ = record
-    lock_and_ttl = record[LOCK_AND_TTL]
+    path, value, flags, czxid, mzxid, writes, lock_and_ttl, _, _ = record
     birth = records.get(_birth(path))
+    ctime, lasts = read_birth(b"" if birth is None else birth[VALUE])
     prefix = children_prefix(path)
     counter = records.get(prefix)
-    creates = 0 if counter is None else counter[FLAGS]
-    number = tree.keys.count(prefix, prefix_end(prefix)) - (counter is not None)
-    ctime, lasts = read_birth(b"" if birth is None else birth[VALUE])
+    if counter is None:  # the node has never had a child
+        cversion, number, pzxid = 0, 0, czxid
+    else:
+        number = tree.keys.count(prefix, prefix_end(prefix)) - 1
+        cversion, pzxid = 2 * counter[FLAGS] - number, store.index_below(prefix)
     data = None if flags & 1 else value
     stat = Stat(
         czxid,
         mzxid,
         ctime,
         flags >> 20,
-        writes - 1 + (flags >> 1 & _EXTRA_MAX),
-        2 * creates - number,
+        _version(record),
+        cversion,
         0,
         0 if lock_and_ttl is None else session_number(lock_and_ttl[OWNER]),
         len(data or b""),
         number,
-        czxid if counter is None else store.index_below(prefix),
+        pzxid,
     )
     return Node(data, stat, lasts, writes)
 
@@ -268,7 +292,7 @@ def changes(path: str, before: Node | None, after: Node | None, zxid: int) -> It
         return
     if after.writes:
         if after.stat.mzxid == zxid:
-            yield data_update(path, after)
+            yield Put(path, after.data or b"", _flags(after), force=True)
     else:
         owner = session_id(after.stat.ephemeralOwner) if after.stat.ephemeralOwner else None
         yield Put(path, after.data or b"", _flags(after), owner=owner)
@@ -279,9 +303,21 @@ def changes(path: str, before: Node | None, after: Node | None, zxid: int) -> It
         yield Put(children_prefix(path), flags=after.creates, force=True)
 
 
-def data_update(path: str, node: Node) -> Put:
-    """Return the operation that writes the new data of a stored node."""
-    return Put(path, node.data or b"", _flags(node), force=True)
+def data_update(
+    store: Store, path: str, data: bytes | None, version: int, time: int
+) -> tuple[Put, Stat] | None:
+    """Return the operation for one `setData`, and the stat that the operation will produce.
+
+    Return None if the node is absent or has a different version.
+    """
+    state = store.state
+    old = state.tree.records.get(path)
+    if old is None or not is_path(path) or version not in (ANY_VERSION, _version(old)):
+        return None
+    _, _, flags, czxid, _, writes, lock_and_ttl, sequence, directory = old
+    value, flags = data or b"", _pack_flags(time, flags >> 1 & _EXTRA_MAX, data)
+    new = path, value, flags, czxid, state.newest + 1, writes + 1, lock_and_ttl, sequence, directory
+    return Put(path, value, flags, force=True), _node_of(store, new).stat
 
 
 def stored_keys(path: str, node: Node) -> Iterator[tuple[str, bytes, int, int, int, int]]:
@@ -319,4 +355,13 @@ def _flags(node: Node) -> int:
     mtime, and a bit for null data.
     """
     extra = min(node.stat.version - node.writes, _EXTRA_MAX)
-    return min(node.stat.mtime, _TIME_MAX) << 20 | extra << 1 | (node.data is None)
+    return _pack_flags(node.stat.mtime, extra, node.data)
+
+
+def _pack_flags(mtime: int, extra: int, data: bytes | None) -> int:
+    return min(mtime, _TIME_MAX) << 20 | extra << 1 | (data is None)
+
+
+def _version(record: Record) -> int:
+    """Return ZooKeeper's version of a node, given the record of the node's data key."""
+    return record[VERSION] - 1 + (record[FLAGS] >> 1 & _EXTRA_MAX)

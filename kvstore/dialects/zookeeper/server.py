@@ -82,6 +82,8 @@ CONFIG: Final = Config(
 It applies ZooKeeper's limits and retains only the minimum history.
 """
 
+_DATA_CHANGED: Final = EventType.DATA_CHANGED
+
 
 class Zookeeper:
     """ZooKeeper's API on a new or an existing store.
@@ -302,16 +304,16 @@ class Zookeeper:
             ZookeeperError: The data exceeds a limit of the store.
         """
         store = self.store
-        node = read_node(store, path)
-        if node is None or version not in (ANY_VERSION, node.stat.version):
+        update = data_update(store, path, data, version, time)
+        if update is None:
             return None
-        node = node.with_data(data, store.state.newest + 1, time)
-        applied = store.apply(data_update(path, node), now=now)
+        put, stat = update
+        applied = store.apply(put, now=now)
         if isinstance(applied.result, Refusal):
             raise _refused(applied.result)
         self._notice(applied)
-        self.watches.fire((WatchedEvent(EventType.DATA_CHANGED, path),))
-        return node.stat
+        self.watches.fire((WatchedEvent(_DATA_CHANGED, path),))
+        return stat
 
 
 class Session:

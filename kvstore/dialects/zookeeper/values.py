@@ -81,17 +81,17 @@ class CreateMode(IntEnum):
     @property
     def is_ephemeral(self) -> bool:
         """Whether the node is deleted when its session ends."""
-        return "EPHEMERAL" in self.name
+        return "EPHEMERAL" in self._name_
 
     @property
     def is_sequential(self) -> bool:
         """Whether the parent's sequence number is appended to the path."""
-        return "SEQUENTIAL" in self.name
+        return "SEQUENTIAL" in self._name_
 
     @property
     def has_ttl(self) -> bool:
         """Whether the node has a TTL, so that it can expire if it is not modified."""
-        return self >= CreateMode.PERSISTENT_WITH_TTL
+        return "TTL" in self._name_
 
 
 @attrs.frozen

@@ -11,11 +11,15 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
+from typing import Final
 
 from kvstore.change import Event
 from kvstore.dialects.zookeeper.nodes import ROOT, is_at_or_below, is_path, parent_of, path_of_birth
 from kvstore.dialects.zookeeper.values import AddWatchMode, EventType, WatchedEvent, WatcherType
 from kvstore.state.tables import drop
+
+_DELETED: Final = EventType.DELETED
+_CHILDREN_CHANGED: Final = EventType.CHILDREN_CHANGED
 
 
 class _Table:
@@ -58,14 +62,13 @@ class _Table:
     def trigger(self, event: WatchedEvent) -> dict[int, None]:
         """Return the sessions that watch for an event; remove their one-time watches."""
         sessions: dict[int, None] = {}
-        if not self._modes:
-            return sessions
-        for session, mode in list(self._modes.get(event.path, {}).items()):
-            if mode is not AddWatchMode.PERSISTENT_RECURSIVE:
-                sessions[session] = None
-                if mode is None:
-                    self.remove(session, event.path)
-        if event.type is not EventType.CHILDREN_CHANGED:
+        if event.path in self._modes:
+            for session, mode in list(self._modes[event.path].items()):
+                if mode is not AddWatchMode.PERSISTENT_RECURSIVE:
+                    sessions[session] = None
+                    if mode is None:
+                        self.remove(session, event.path)
+        if self._recursive and event.type is not _CHILDREN_CHANGED:
             for path in self._recursive_at(event.path):
                 sessions |= self._recursive[path]
         return sessions
@@ -135,10 +138,9 @@ class Watches:
     def fire(self, events: Iterable[WatchedEvent]) -> None:
         """Queue events, in order, for the sessions that watch for them."""
         for event in events:
-            sessions: dict[int, None] = {}
-            if event.type is not EventType.CHILDREN_CHANGED:
-                sessions |= self._data.trigger(event)
-            if event.type in (EventType.CHILDREN_CHANGED, EventType.DELETED):
+            table = self._children if event.type is _CHILDREN_CHANGED else self._data
+            sessions = table.trigger(event)
+            if event.type is _DELETED:
                 # A session that watches both the node and its children gets one event.
                 sessions |= self._children.trigger(event)
             may_receive = None if self.audience is None else self.audience(event)
@@ -165,6 +167,10 @@ class Watches:
     def waiting(self) -> tuple[int, ...]:
         """The sessions that have pending events."""
         return tuple(self._waiting)
+
+    def poll_all(self, session: int) -> Iterable[WatchedEvent]:
+        """Remove and return all pending events of a session, in order."""
+        return self._waiting.pop(session, ())
 
     def poll(self, session: int) -> WatchedEvent | None:
         """Return the next event for a session, or None."""

@@ -52,6 +52,8 @@ AUTHENTICATED: Final = frozenset({"digest", "x509"})
 SYSTEM_NODES: Final = ("/zookeeper", "/zookeeper/config", "/zookeeper/quota")
 
 _ANYBODY: Final = ("world", "anyone")
+_CREATED: Final = EventType.CREATED
+_DELETED: Final = EventType.DELETED
 
 
 class _Stored(NamedTuple):
@@ -80,6 +82,8 @@ def checked(acl: Acl, identities: Identities, path: str) -> Acl:
     Raises:
         ZookeeperError: The ACL is empty or malformed.
     """
+    if acl is OPEN:
+        return acl
     entries: dict[Entry, None] = {}
     for entry in acl:
         if entry.scheme == "auth":
@@ -201,10 +205,10 @@ class AccessLists:
 
         Return the ACL of the event's node, or None if the node has the default open ACL.
         """
-        if event.type is EventType.DELETED:
+        if event.type is _DELETED:
             stored = self._stored.pop(event.path, None)
         else:
-            if event.type is EventType.CREATED and self.pending:
+            if event.type is _CREATED and self.pending:
                 self.assign(event.path, self._store.applied_index, self.pending.popleft())
             stored = self._stored.get(event.path)
         return None if stored is None else stored.acl

@@ -15,10 +15,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from enum import IntFlag
 from itertools import chain
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import msgpack
-from attrs import evolve
+from attrs import define, evolve
 
 from kvstore.codec.codec import encode_result, read_command
 from kvstore.commands import Configure, Noop, SessionClose, SessionRenew, Tick
@@ -73,6 +73,7 @@ CONFIG_NODE: Final = "/zookeeper/config"
 LARGE_REQUEST: Final = 8 << 10
 
 _LENGTH: Final = 8
+_SET_DATA: Final = Op.SET_DATA.value
 _READ_ONLY: Final = (Entry(READ, "world", "anyone"),)
 
 Packets = tuple[tuple[int, bytes], ...]
@@ -88,7 +89,12 @@ class Option(IntFlag):
     NO_TTL_NODES = 2
 
 
-class _Writer(NamedTuple):
+_ENFORCE_QUOTAS: Final = Option.ENFORCE_QUOTAS.value
+_NO_TTL_NODES: Final = Option.NO_TTL_NODES.value
+
+
+@define
+class _Writer:
     """The origin of a write; `is_current` is false for an entry of version 1."""
 
     now: int
@@ -277,7 +283,7 @@ class ZookeeperReplica(FrontendReplica):
         """Run a connection's requests in order; return the code, zxid and response of each."""
         if self.has_moved(session, connected_at):
             return [(Code.SESSION_MOVED, self.store.applied_index, b"")] * len(packets)
-        quotas, no_ttl = options & Option.ENFORCE_QUOTAS.value, options & Option.NO_TTL_NODES.value
+        quotas, no_ttl = options & _ENFORCE_QUOTAS, options & _NO_TTL_NODES
         writer = _Writer(now, wall, session, identities, bool(quotas), not no_ttl, is_current=True)
         return [self._run_packet(writer, op, data) for op, data in packets]
 
@@ -296,7 +302,7 @@ class ZookeeperReplica(FrontendReplica):
         return [self._run_packet(writer, op, data) for op, data in packets]
 
     def _run_packet(self, writer: _Writer, op: int, data: bytes) -> tuple[int, int, bytes]:
-        code, response = Code.OK, b""
+        code, response = 0, b""
         try:
             response = self._run_request(writer, op, Reader(data))
         except JuteError:
@@ -311,7 +317,7 @@ class ZookeeperReplica(FrontendReplica):
     def _run_request(self, writer: _Writer, op: int, reader: Reader) -> bytes:
         if writer.session not in self.passwords:
             raise ZookeeperError(Code.SESSION_EXPIRED)
-        if op == Op.SET_DATA and writer.is_current and not writer.enforces_quotas:
+        if op == _SET_DATA and writer.is_current and not writer.enforces_quotas:
             return self._set_data(writer, reader)
         if op == Op.SET_ACL:
             path, acl, version = reader.text(), read_acl(reader), reader.int()

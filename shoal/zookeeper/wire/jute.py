@@ -26,25 +26,24 @@ class JuteError(Exception):
 class Reader:
     """Reads values sequentially; each method raises `JuteError` if the data is truncated."""
 
+    __slots__ = ("_at", "_data")
+
     def __init__(self, data: bytes, at: int = 0) -> None:
         self._data = data
         self._at = at
 
-    def _unpack(self, kind: struct.Struct) -> int:
-        try:
-            (value,) = kind.unpack_from(self._data, self._at)
-        except struct.error as error:
-            raise JuteError(str(error)) from None
-        self._at += kind.size
-        return int(value)
-
     def int(self) -> Any:
         """Read a 32-bit integer."""
-        return self._unpack(_INT)
+        try:
+            (value,) = _INT.unpack_from(self._data, self._at)
+        except struct.error as error:
+            raise JuteError(str(error)) from None
+        self._at += 4
+        return value
 
     def long(self) -> Any:
         """Read a 64-bit integer."""
-        return self._unpack(_LONG)
+        return _LONG.unpack(self.raw(8))[0]
 
     def bool(self) -> Any:
         """Read a boolean."""
@@ -55,17 +54,24 @@ class Reader:
 
     def buffer(self) -> bytes | None:
         """Read a length-prefixed buffer, which may be None."""
-        size = self._unpack(_INT)
-        if size < 0:
-            return None
-        return self.raw(size)
+        size = self.int()
+        return None if size < 0 else self.raw(size)
 
     def raw(self, size: builtins.int) -> bytes:
         """Read the given number of bytes."""
-        if size > len(self._data) - self._at:
+        start = self._at
+        end = start + size
+        if end > len(self._data):
             raise JuteError("too short")
-        self._at += size
-        return self._data[self._at - size : self._at]
+        self._at = end
+        return self._data[start:end]
+
+    def skip(self, expected: bytes) -> Any:
+        """Read `expected` if the unread data begins with those bytes; return whether it does."""
+        is_next = self._data.startswith(expected, self._at)
+        if is_next:
+            self._at += len(expected)
+        return is_next
 
     def text(self) -> str:
         """Read a string."""
@@ -76,7 +82,7 @@ class Reader:
 
     def vector(self, read: Callable[[], _T]) -> list[_T]:
         """Read a vector of values, each of which must take at least one byte."""
-        count = self._unpack(_INT)
+        count = self.int()
         if count > len(self._data) - self._at:
             raise JuteError("too short")
         return [read() for _ in range(count)]

@@ -96,9 +96,13 @@ Acl: TypeAlias = tuple[Entry, ...]
 #: The open ACL, which grants everything to everyone.
 OPEN: Final[Acl] = (Entry(31, "world", "anyone"),)
 
+_PACKED_OPEN: Final = pack_int(1) + pack_int(31) + pack_text("world") + pack_text("anyone")
+
 
 def read_acl(reader: Reader) -> Acl:
     """Read an ACL, which is encoded as a vector of entries."""
+    if reader.skip(_PACKED_OPEN):
+        return OPEN
     entries = reader.vector(lambda: Entry(reader.int(), reader.text(), reader.text()))
     return tuple(entries)
 
