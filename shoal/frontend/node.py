@@ -11,6 +11,7 @@ from memberlist import Address, PingCompleted, PingFailed
 from raft import Raft, Role
 from shoal.errors import NotRunning, Refused
 from shoal.frontend.replica import FrontendReplica
+from shoal.node.client.local import Pending
 from shoal.node.client.pending import Decode, plain
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.roster import keeps_quorum
@@ -139,7 +140,7 @@ class FrontendNode(NodeCore):
         while self.leads:  # noqa: ASYNC110 - the wait ends within milliseconds
             await asyncio.sleep(TRANSFER_PAUSE)
 
-    def begin_change(self, request: bytes, read: Decode[T]) -> Awaitable[T]:
+    def begin_change(self, request: bytes, read: Decode[T]) -> Pending[T]:
         """Start a write, which is replicated and applied exactly once.
 
         Args:

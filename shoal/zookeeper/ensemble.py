@@ -53,14 +53,15 @@ class ZookeeperNode(FrontendNode):
         return zxid, result
 
     @property
-    def can_upgrade(self) -> bool:
-        """Whether all servers are known to support the latest version of the state."""
+    def common_version(self) -> int:
+        """The latest version of the state that all servers are known to support."""
         servers, configuration = self.machine.servers, self.raft.configuration
         alive = (id_ for id_, known in servers.items() if known.is_alive)
-        return all(
-            id_ in servers and self._is_current(servers[id_].name)
+        versions = (
+            self._version_of(servers[id_].name) if id_ in servers else 1
             for id_ in (*configuration.voters, *configuration.learners, *alive)
         )
+        return min((VERSION, *versions))
 
     def is_outnumbered(self, participants: Collection[str]) -> bool:
         """Return whether a majority of the participants has bootstrapped another cluster.
@@ -81,16 +82,18 @@ class ZookeeperNode(FrontendNode):
 
         def assign(raft_id: str, name: str) -> Assignment:
             known = self.machine.servers.get(raft_id)
-            if self.tree.version > 1 and known and known.is_alive and not self._is_current(name):
+            if known and known.is_alive and self._version_of(name) < self.tree.version:
                 return Assignment.REMOVED  # the server would skip unknown entries
             votes = name in members and members[name].votes
             return Assignment.VOTER if votes else Assignment.OBSERVER
 
         self.roster = assign
 
-    def _is_current(self, name: str) -> bool:
+    def _version_of(self, name: str) -> int:
+        """Return the latest version of the state that a server advertises."""
         member = self.machine.events.member(name)
-        return member is not None and VERSION_TAG in member.tags
+        tag = "" if member is None else member.tags.get(VERSION_TAG, "")
+        return int(tag) if tag.isdecimal() else 1
 
 
 def make_node(settings: Settings, profile: memberlist.Config | str) -> ZookeeperNode:

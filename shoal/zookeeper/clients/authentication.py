@@ -34,12 +34,14 @@ class Authentication:
 
     Attributes:
         identities: The identities; the list is updated in place.
+        size: The total length of the identities.
         is_sufficient: Whether the client has met `enforce.auth.schemes`.
     """
 
     def __init__(self, security: Security, host: str, tls: ssl.SSLObject | None) -> None:
         self._security = security
         self.identities: list[tuple[str, str]] = [SUPER] if security.skips_acls else []
+        self.size = 0
         self.is_sufficient = not security.required_schemes
         self._add("ip", host)
         if tls is not None and (der := tls.getpeercert(binary_form=True)):
@@ -68,6 +70,7 @@ class Authentication:
         for identity in [(scheme, name), SUPER] if is_super else [(scheme, name)]:
             if identity not in self.identities:
                 self.identities.append(identity)
+                self.size += len(scheme) + len(name)
         self.is_sufficient = self.is_sufficient or scheme in self._security.required_schemes
 
 

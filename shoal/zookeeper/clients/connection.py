@@ -1,6 +1,8 @@
 """One client's connection: its handshake, and its requests in order.
 
-Write requests that arrive together become one entry of the log.
+Reads and writes run without an asyncio task. Consecutive write requests are replicated together,
+and any later request waits until the local replica has applied them. Responses and watch events are
+buffered, so that those that are ready at the same time are sent with one system call.
 
 Source: ZooKeeper NIOServerCnxn.java, ZooKeeperServer.java (processConnectRequest, processPacket).
 """
@@ -11,7 +13,7 @@ import asyncio
 import socket
 import struct
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final
 
 from kvstore.dialects.zookeeper.values import Code, WatchedEvent, ZookeeperError
@@ -19,12 +21,13 @@ from shoal.errors import ShoalError
 from shoal.net.addresses import format_address
 from shoal.zookeeper.clients.audit import audit
 from shoal.zookeeper.clients.authentication import Authentication
-from shoal.zookeeper.clients.sessions import Grant, Sessions
+from shoal.zookeeper.clients.sessions import LOGGER, Sessions
 from shoal.zookeeper.clients.traffic import Traffic, total
+from shoal.zookeeper.clients.writes import BATCH_MAX, BATCH_SIZE_MAX, Grant, Outcome, Write
 from shoal.zookeeper.settings import Settings
 from shoal.zookeeper.state.access import Identities
 from shoal.zookeeper.state.reads import READS, Asker
-from shoal.zookeeper.wire.jute import JuteError, Reader, pack_buffer, pack_int, pack_text
+from shoal.zookeeper.wire.jute import JuteError, Reader, pack_buffer, pack_text
 from shoal.zookeeper.wire.requests import CHANGES, NODE_READS, Op
 
 #: Seconds in which a client has to complete its handshake.
@@ -41,13 +44,17 @@ CATCH_UP_TIMEOUT: Final = 1.0
 #: Bytes of queued requests above which the server stops reading from the client.
 QUEUED_SIZE_MAX: Final = 4 << 20
 
-#: The maximum number of write requests in a batch, and the total size in bytes at which no further
-#: request is added to the batch.
-BATCH_MAX, BATCH_SIZE_MAX = 1000, 1 << 20
+#: Bytes of buffered output above which the output is sent before the next request is processed.
+OUTPUT_SIZE_MAX: Final = 64 << 10
 
+_SIZE: Final = struct.Struct(">i")
 _HEAD: Final = struct.Struct(">ii")
-_REPLY: Final = struct.Struct(">iqi")
-_EVENT: Final = struct.Struct(">iqiii")
+# These headers begin with the packet's size, which does not count that field.
+_REPLY: Final = struct.Struct(">iiqi")
+_EVENT: Final = struct.Struct(">iiqiii")
+_REPLY_SIZE: Final = _REPLY.size - _SIZE.size
+_EVENT_SIZE: Final = _EVENT.size - _SIZE.size
+_SESSION_MOVED: Final = Code.SESSION_MOVED.value
 _CONNECTED: Final = 3
 _AUTH_REQUIRED: Final = -124
 _LOCAL: Final = frozenset({*READS, Op.PING, Op.AUTH})
@@ -77,12 +84,15 @@ class Connection(asyncio.Protocol):
         self._needed = 0  # the size of the incomplete packet in the buffer
         self._queue: deque[bytes] = deque()
         self._queued_size = 0
-        self._work: asyncio.Task[None] | None = None
+        self._is_paused = False  # whether reading from the socket is paused
+        self._output = bytearray()
+        # The operation that the queued requests are waiting for.
+        self._work: asyncio.Task[None] | Write | None = None
+        self._xids: list[int] = []  # the IDs of the requests in the pending write
         self._grant = Grant(0, 0, 0)
         self._is_leaving = False
         self._client: Asker | None = None
-        self._has_room = asyncio.Event()  # whether the client reads its responses
-        self._has_room.set()
+        self._has_room = True  # whether the client reads its responses
         self.place = ""
         self.traffic = Traffic()
 
@@ -127,8 +137,11 @@ class Connection(asyncio.Protocol):
         if not sessions.hosts[self._host]:
             del sessions.hosts[self._host]
         self._deadline.cancel()
-        if self._work is not None:
-            self._work.cancel()
+        work, self._work = self._work, None
+        if isinstance(work, Write):
+            sessions.writes.cancel(work)
+        elif work is not None:
+            work.cancel()
         sessions.queued -= len(self._queue)
         self._queue.clear()
         self.traffic.end()
@@ -139,11 +152,12 @@ class Connection(asyncio.Protocol):
 
     def pause_writing(self) -> None:
         """Stop processing requests, because the client is not reading its responses."""
-        self._has_room.clear()
+        self._has_room = False
 
     def resume_writing(self) -> None:
         """Resume processing requests."""
-        self._has_room.set()
+        self._has_room = True
+        self._process_soon()
 
     def close(self) -> None:
         """Close the connection after flushing its output.
@@ -152,6 +166,7 @@ class Connection(asyncio.Protocol):
         still receives the response.
         """
         if not self._is_leaving:
+            self._flush()
             self._transport.close()
 
     def _reject(self, kind: str, detail: str) -> None:
@@ -167,13 +182,9 @@ class Connection(asyncio.Protocol):
             data, self._buffer = bytes(self._buffer), bytearray()
         at, size, size_max = 0, 0, self._sessions.request_size_max
         while len(data) - at >= 4 and not self._transport.is_closing():
-            size = int.from_bytes(data[at : at + 4], "big", signed=True)
-            if self._client is None and self._work is None and data[at : at + 4].isalpha():
-                self._transport.write(self._answer_word(data[at : at + 4].decode()).encode())
-                self.close()
-                return
+            (size,) = _SIZE.unpack_from(data, at)
             if not 0 <= size <= size_max:
-                self._reject("invalid request size", f"{size} bytes; jute.maxbuffer={size_max}")
+                self._handle_invalid_size(data[at : at + 4], size)
                 return
             if len(data) - at - 4 < size:
                 break
@@ -181,6 +192,19 @@ class Connection(asyncio.Protocol):
             at, size = at + 4 + size, 0
         if at < len(data) and not self._transport.is_closing():
             self._buffer, self._needed = bytearray(data[at:]), 4 + size
+        if self._queue:
+            self._process()
+        else:
+            self._flush()
+
+    def _handle_invalid_size(self, field: bytes, size: int) -> None:
+        """Respond if the size field is a four-letter command, and close the connection."""
+        if self._client is None and self._work is None and not self._queue and field.isalpha():
+            self._output += self._answer_word(field.decode()).encode()
+            self.close()
+        else:
+            size_max = self._sessions.request_size_max
+            self._reject("invalid request size", f"{size} bytes; jute.maxbuffer={size_max}")
 
     def _take(self, packet: bytes) -> None:
         """Handle one request.
@@ -193,7 +217,7 @@ class Connection(asyncio.Protocol):
         if client is not None:
             self._sessions.heard(self._grant.session)
             self.traffic.last_request = packet[: _HEAD.size]
-            is_free = self._work is None and self._has_room.is_set()
+            is_free = self._work is None and self._has_room and not self._queue
             if is_free and len(packet) >= _HEAD.size and self._authentication.is_sufficient:
                 xid, op = _HEAD.unpack_from(packet)
                 if op in _LOCAL:
@@ -202,73 +226,103 @@ class Connection(asyncio.Protocol):
         self._queue.append(packet)
         self._queued_size += len(packet)
         self._sessions.queued += 1
-        if self._is_throttled:
-            self._transport.pause_reading()
-        if self._work is None:
-            self._work = asyncio.create_task(self._work_off())
-
-    @property
-    def _is_throttled(self) -> bool:
-        is_over_limit = 0 < self._settings.outstanding_max < self._sessions.queued
-        return self._queued_size > QUEUED_SIZE_MAX or (is_over_limit and bool(self._queue))
 
     # --- requests in order
 
-    async def _work_off(self) -> None:
+    def _process(self) -> None:
+        """Process queued requests until one has to wait, and send the responses."""
+        transport = self._transport
         try:
-            while self._queue and not self._transport.is_closing():
-                await self._has_room.wait()
+            while self._queue and self._work is None and self._has_room:
+                if transport.is_closing():
+                    return
                 if self._client is None:
-                    await self._handshake(self._next())
-                elif not await self._answer_next(self._client):
-                    self.close()
-        except (ShoalError, TimeoutError) as error:
-            self._is_leaving = False
-            self._reject("the ensemble did not respond", str(error) or "timeout")
-        except (JuteError, struct.error) as error:
+                    self._start(self._handshake(self._next()))
+                else:
+                    self._answer_next(self._client)
+        except struct.error as error:
             self._reject("malformed request", str(error))
-        finally:
-            self._work = None
+        self._flush()
+        is_throttled = bool(self._queue) and (
+            self._queued_size > QUEUED_SIZE_MAX
+            or 0 < self._settings.outstanding_max < self._sessions.queued
+        )
+        if is_throttled != self._is_paused and not transport.is_closing():
+            self._is_paused = is_throttled
+            if is_throttled:
+                transport.pause_reading()
+            else:
+                transport.resume_reading()
+
+    def _process_soon(self) -> None:
+        if self._queue:
+            asyncio.get_running_loop().call_soon(self._process)
 
     def _next(self) -> bytes:
         packet = self._queue.popleft()
         self._queued_size -= len(packet)
         self._sessions.queued -= 1
-        if not self._is_throttled:
-            self._transport.resume_reading()
         return packet
 
-    async def _answer_next(self, asker: Asker) -> bool:
-        """Respond to the next queued request, or to the next batch of write requests.
-
-        Return False if the connection must be closed.
-        """
+    def _answer_next(self, asker: Asker) -> None:
+        """Respond to the next queued request, or start the work that the response needs."""
         xid, op = _HEAD.unpack_from(self._queue[0])
         self._sessions.heard(self._grant.session)  # a throttled client cannot ping
-        if op != Op.AUTH and not self._authentication.is_sufficient:
+        if not self._authentication.is_sufficient and op != Op.AUTH:
+            self._next()
             self._reply(xid, _AUTH_REQUIRED)
             self._reject("the client has not authenticated", "enforce.auth.enabled=true")
-            return False
-        if op in CHANGES:
-            return await self._write()
-        packet = self._next()
-        if op == Op.CLOSE_SESSION:
-            self._is_leaving = True
-            await self._sessions.close(self._grant)
-            self._reply(xid, 0)
-            self._is_leaving = False
-            return False
-        if op == Op.SYNC:
-            await self._sessions.node.catch_up()
-            self._reply(xid, 0, pack_text(Reader(packet, _HEAD.size).text()))
-            return True
-        self._answer_locally(asker, xid, op, packet)
-        if op not in _LOCAL:  # ZooKeeper closes the connection, too
-            self._reject("unsupported request", "SASL" if op == Op.SASL else f"type {op}")
-        return True
+        elif op in CHANGES:
+            self._write()
+        elif op in _LOCAL:
+            self._answer_locally(asker, xid, op, self._next())
+        elif op == Op.CLOSE_SESSION:
+            self._next()
+            self._start(self._close_session(xid))
+        elif op == Op.SYNC:
+            self._start(self._sync(xid, self._next()))
+        else:  # ZooKeeper closes the connection, too
+            self._next()
+            self._reply(xid, Code.UNIMPLEMENTED)
+            self._reject("unsupported request", "SASL" if op == Op.SASL else f"opcode {op}")
 
-    async def _write(self) -> bool:
-        """Run the next write requests in order; return whether the connection stays open."""
+    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+        """Run `work` in a task; later requests wait until the task has finished."""
+        self._work = task = asyncio.create_task(work)
+        task.add_done_callback(self._task_done)
+
+    def _task_done(self, task: asyncio.Task[None]) -> None:
+        self._work = None
+        if task.cancelled():
+            return
+        if (error := task.exception()) is not None:
+            self._fail(error)
+        self._process()
+
+    def _fail(self, error: BaseException) -> None:
+        """Close the connection after a request has failed without a response."""
+        self._is_leaving = False
+        if isinstance(error, (ShoalError, TimeoutError)):
+            self._reject("the ensemble did not respond", str(error) or "timeout")
+        elif isinstance(error, JuteError):
+            self._reject("malformed request", str(error))
+        else:
+            LOGGER.error("a request from %s raised an exception", self.place, exc_info=error)
+            self.close()
+
+    async def _close_session(self, xid: int) -> None:
+        self._is_leaving = True
+        await self._sessions.close(self._grant)
+        self._reply(xid, 0)
+        self._is_leaving = False
+        self.close()
+
+    async def _sync(self, xid: int, packet: bytes) -> None:
+        await self._sessions.node.catch_up()
+        self._reply(xid, 0, pack_text(Reader(packet, _HEAD.size).text()))
+
+    def _write(self) -> None:
+        """Submit the write requests at the front of the queue."""
         xids: list[int] = []
         packets: list[tuple[int, bytes]] = []
         size = 0
@@ -280,39 +334,44 @@ class Connection(asyncio.Protocol):
             xids.append(xid)
             packets.append((op, packet[_HEAD.size :]))
             size += len(packet)
-        results = await self._sessions.write(self._grant, self.identities, packets)
-        self._sessions.send_events()
-        if self._settings.security.audits:
-            for request, (code, _, response) in zip(packets, results, strict=True):
+        authentication = self._authentication
+        size += authentication.size
+        self._xids = xids
+        self._work = Write(self._grant, authentication.identities, packets, size, self._written)
+        self._sessions.writes.submit(self._work)
+
+    def _written(self, write: Write, outcome: Outcome) -> None:
+        """Respond to the requests of a completed write."""
+        if self._settings.security.audits and not isinstance(outcome, BaseException):
+            for request, (code, _, response) in zip(write.packets, outcome, strict=True):
                 audit(self._grant.session, self.identities, request, code, response)
-        replies = [
-            _framed(_REPLY.pack(xid, zxid, code) + response)
-            for xid, (code, zxid, response) in zip(xids, results, strict=True)
-        ]
-        for _, zxid, _ in results:
-            self.traffic.answer(zxid)
-        self._transport.write(b"".join(replies))
-        return results[-1][0] != Code.SESSION_MOVED
+        if write is not self._work:  # the connection was lost
+            return
+        self._work = None
+        if isinstance(outcome, BaseException):
+            self._fail(outcome)
+            return
+        for xid, (code, zxid, response) in zip(self._xids, outcome, strict=True):
+            self._respond(xid, zxid, code, response)
+        if outcome[-1][0] == _SESSION_MOVED:
+            self.close()
+        self._flush()
+        self._process_soon()
 
     def _answer_locally(self, asker: Asker, xid: int, op: int, packet: bytes) -> None:
-        """Respond to a request from the local replica."""
-        if op == Op.PING:
-            self._reply(xid, 0)
-            return
-        if op == Op.AUTH:
+        """Respond to a read, a ping or an authentication request."""
+        code, response = 0, b""
+        if (read := READS.get(op)) is not None:
+            try:
+                response = read(asker, Reader(packet, _HEAD.size))
+            except ZookeeperError as error:
+                is_no_path = error.code == Code.BAD_ARGUMENTS and op in NODE_READS
+                code = Code.NO_NODE if is_no_path else error.code
+            except JuteError:
+                code = Code.MARSHALLING_ERROR
+        elif op == Op.AUTH:
             self._authenticate(xid, Reader(packet, _HEAD.size))
             return
-        code, response = Code.OK, b""
-        try:
-            if op in READS:
-                response = READS[op](asker, Reader(packet, _HEAD.size))
-            else:
-                code = Code.UNIMPLEMENTED
-        except ZookeeperError as error:
-            is_no_path = error.code == Code.BAD_ARGUMENTS and op in NODE_READS
-            code = Code.NO_NODE if is_no_path else error.code
-        except JuteError:
-            code = Code.MARSHALLING_ERROR
         self._reply(xid, code, response)
 
     def _authenticate(self, xid: int, reader: Reader) -> None:
@@ -353,14 +412,14 @@ class Connection(asyncio.Protocol):
         finally:
             sessions.handshakes.discard(self)
         if grant is None or grant.session not in sessions.copy.passwords:
-            self._transport.write(_framed(bytes(16) + pack_buffer(bytes(16)) + tail))
+            self._output += pack_buffer(bytes(16) + pack_buffer(bytes(16)) + tail)
             self.close()
         elif sessions.copy.has_moved(grant.session, grant.connected_at):
             self.close()
         else:
             self._begin(grant)
             head = struct.pack(">iiq", 0, grant.timeout, grant.session)
-            self._transport.write(_framed(head + pack_buffer(password) + tail))
+            self._output += pack_buffer(head + pack_buffer(password) + tail)
 
     async def _has_caught_up(self, zxid: int) -> bool:
         try:
@@ -381,25 +440,42 @@ class Connection(asyncio.Protocol):
             copy.zookeeper.watches.forget(grant.session)
             former.close()
         session = copy.zookeeper.session(grant.session)
-        self._client = Asker(copy, session, self.identities, self.notify)
+        self._client = Asker(copy, session, self.identities, self._add_event)
         sessions.heard(grant.session)
         self._deadline.cancel()
         self.traffic.answer(grant.connected_at)
 
     # --- responses
 
-    def notify(self, event: WatchedEvent) -> None:
-        """Send a watch event to the client."""
-        head = _EVENT.pack(-1, -1, 0, event.type, _CONNECTED)
+    def notify(self, events: Iterable[WatchedEvent]) -> None:
+        """Send watch events to the client."""
+        for event in events:
+            self._add_event(event)
+        self._flush()
+
+    def _add_event(self, event: WatchedEvent) -> None:
+        path = pack_text(event.path)
         self.traffic.sent += 1
-        self._transport.write(_framed(head + pack_text(event.path)))
+        self._output += _EVENT.pack(_EVENT_SIZE + len(path), -1, -1, 0, event.type, _CONNECTED)
+        self._output += path
 
     def _reply(self, xid: int, code: int, response: bytes = b"") -> None:
-        self._sessions.send_events()
-        zxid = self._sessions.zxid
+        """Buffer a response that has the local replica's zxid."""
+        self._respond(xid, self._sessions.zxid, code, response)
+
+    def _respond(self, xid: int, zxid: int, code: int, response: bytes) -> None:
+        """Buffer the session's pending watch events, and then a response."""
+        for event in self._sessions.take_events(self._grant.session, self):
+            self._add_event(event)
         self.traffic.answer(zxid)
-        self._transport.write(_framed(_REPLY.pack(xid, zxid, code) + response))
+        self._output += _REPLY.pack(_REPLY_SIZE + len(response), xid, zxid, code)
+        self._output += response
+        if len(self._output) > OUTPUT_SIZE_MAX:
+            self._flush()
 
-
-def _framed(data: bytes) -> bytes:
-    return pack_int(len(data)) + data
+    def _flush(self) -> None:
+        """Send the buffered output."""
+        if self._output:
+            output, self._output = self._output, bytearray()
+            if not self._transport.is_closing():
+                self._transport.write(output)

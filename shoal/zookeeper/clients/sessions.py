@@ -5,12 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable
 from contextlib import suppress
 from secrets import token_bytes
-from typing import Final, NamedTuple, Protocol, cast
+from typing import Final, Protocol
 
 from kvstore.dialects.zookeeper.quotas import exceeded
 from kvstore.dialects.zookeeper.sizes import PACKET_SIZE_MAX
@@ -18,12 +17,12 @@ from kvstore.dialects.zookeeper.values import WatchedEvent
 from shoal.errors import ShoalError
 from shoal.parsing.text import printable
 from shoal.zookeeper.clients.traffic import Traffic, total
+from shoal.zookeeper.clients.writes import Grant, Writes, wall_time
 from shoal.zookeeper.ensemble import ZookeeperNode
 from shoal.zookeeper.settings import Settings
-from shoal.zookeeper.state.access import FORMER_X509, SUPER, Identities
+from shoal.zookeeper.state.access import Identities
 from shoal.zookeeper.state.replica import (
     ATTACH,
-    CHANGE,
     CLOSE,
     CONFIG_NODE,
     CONFIGURE,
@@ -31,8 +30,6 @@ from shoal.zookeeper.state.replica import (
     OPEN,
     RENEW,
     VERSION,
-    WRITE,
-    Option,
     ZookeeperReplica,
 )
 
@@ -48,7 +45,7 @@ QUOTA_PAUSE: Final = 60.0
 #: Seconds for which a server without a leader keeps its client connections open.
 LEADERLESS: Final = 2.0
 
-#: Seconds that a handshake waits for the leader to upgrade the replicated state to `VERSION`.
+#: Seconds that a handshake waits for the leader to upgrade the replicated state.
 UPGRADE_TIMEOUT: Final = 1.5
 
 #: The minimum seconds between two log lines about the same kind of rejected client.
@@ -72,26 +69,11 @@ class Client(Protocol):
     def identities(self) -> Identities:
         """The client's identities."""
 
-    def notify(self, event: WatchedEvent) -> None:
-        """Send a watch event to the client."""
+    def notify(self, events: Iterable[WatchedEvent]) -> None:
+        """Send watch events to the client."""
 
     def close(self) -> None:
         """Close the connection."""
-
-
-class Grant(NamedTuple):
-    """The result of a successful handshake, which assigns a session to one connection.
-
-    Attributes:
-        session: The session's ID.
-        timeout: The session timeout in milliseconds.
-        connected_at: The zxid of the handshake. This zxid is a fencing token: the connection's
-            writes fail once the session has completed a later handshake.
-    """
-
-    session: int
-    timeout: int
-    connected_at: int
 
 
 class Sessions:
@@ -108,6 +90,7 @@ class Sessions:
         ports: The number of connections to each port.
         queued: The number of requests that are queued on all connections.
         past: The total traffic of closed connections.
+        writes: The pending write requests.
     """
 
     def __init__(self, node: ZookeeperNode, settings: Settings) -> None:
@@ -119,6 +102,7 @@ class Sessions:
         self.ports: Counter[int] = Counter()
         self.queued = 0
         self.past = Traffic()
+        self.writes = Writes(node, settings)
         self._loop = asyncio.get_running_loop()
         self._heard: dict[int, None] = {}
         self._had_leader_at = -math.inf
@@ -129,9 +113,6 @@ class Sessions:
         self._proposals: set[asyncio.Task[None]] = set()
         self._configuring: asyncio.Task[None] | None = None
         self._ensemble = settings.ensemble.encode()
-        self._options = (Option.ENFORCE_QUOTAS.value if settings.enforces_quotas else 0) | (
-            0 if settings.allows_ttl else Option.NO_TTL_NODES.value
-        )
         self.copy.attached = self._attached
         self.copy.ended = self._ended
         self.copy.identities_of = self._identities_of
@@ -199,7 +180,7 @@ class Sessions:
         await self.node.until(lambda: self.zxid >= zxid)
 
     async def wait_for_upgrade(self) -> None:
-        """Wait for the upgrade to the latest state version, if all servers support that version.
+        """Wait for the upgrade to the latest state version that all servers support.
 
         The wait ends after `UPGRADE_TIMEOUT` seconds, because the upgrade may never happen. The
         leader starts the upgrade, and may not know a failed server's version even if this server
@@ -207,9 +188,12 @@ class Sessions:
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(UPGRADE_TIMEOUT):
-                await self.node.until(
-                    lambda: self.copy.version == VERSION or not self.node.can_upgrade
-                )
+                await self.node.until(lambda: not self._can_upgrade)
+
+    @property
+    def _can_upgrade(self) -> bool:
+        version = self.copy.version
+        return version < VERSION and version < self.node.common_version
 
     async def open(self, timeout: int) -> tuple[Grant, bytes]:
         """Open a session; return its grant and its password. `timeout` is in milliseconds."""
@@ -225,22 +209,6 @@ class Sessions:
         """
         zxid, timeout = await self.node.run(ATTACH, session, password, self.node.name)
         return Grant(session, timeout, zxid) if timeout else None
-
-    async def write(
-        self, grant: Grant, identities: Identities, packets: Sequence[tuple[int, bytes]]
-    ) -> Sequence[tuple[int, int, bytes]]:
-        """Run a client's requests in order; return the code, zxid and response of each."""
-        if self.copy.version > 1:
-            kind, more = WRITE, [self._options, grant.connected_at]
-        else:
-            kind, more = CHANGE, [True] if self._settings.enforces_quotas else []
-            identities = [
-                ("x509" if scheme == FORMER_X509 else scheme, name)
-                for scheme, name in identities
-                if (scheme, name) != SUPER
-            ]
-        _, responses = await self.node.run(kind, _wall(), grant.session, identities, packets, *more)
-        return cast("Sequence[tuple[int, int, bytes]]", responses)
 
     async def close(self, grant: Grant) -> None:
         """End a session."""
@@ -265,28 +233,34 @@ class Sessions:
     def _ended(self, session: int) -> None:
         client = self.clients.get(session)
         if client is not None:
-            self.send_events()
+            self._send_events()
             del self.clients[session]
             self.copy.zookeeper.watches.forget(session)
             client.close()
 
     def _changed(self) -> None:
-        self.send_events()
-        if self.copy.version < VERSION:
+        self.writes.complete_applied()
+        self._send_events()
+        if self.copy.version < VERSION and self.node.leads and self._can_upgrade:
             self._configure()
 
-    def send_events(self) -> None:
-        """Send all pending watch events.
+    def take_events(self, session: int, client: Client) -> Iterable[WatchedEvent]:
+        """Remove and return the pending watch events of a session, if `client` is its connection.
 
-        Call this method before sending a response, so that a client receives an event before any
-        response that reflects the change.
+        The caller must send the events before its next response, so that the client receives an
+        event before any response that reflects the change.
         """
+        if self.clients.get(session) is not client:
+            return ()
+        return self.copy.zookeeper.watches.poll_all(session)
+
+    def _send_events(self) -> None:
+        """Send all pending watch events."""
         watches = self.copy.zookeeper.watches
         for session in watches.waiting:
-            client = self.clients.get(session)
-            while (event := watches.poll(session)) is not None:
-                if client is not None:
-                    client.notify(event)
+            events = watches.poll_all(session)
+            if (client := self.clients.get(session)) is not None:
+                client.notify(events)
 
     def end(self) -> None:
         """Close all connections."""
@@ -366,22 +340,22 @@ class Sessions:
         """On the leader, propose `CONFIGURE` if the state version or server list is outdated."""
         if self.node.has_ended or not self.node.leads or self._configuring in self._proposals:
             return
-        if self.copy.version < VERSION:
-            is_due = self.node.can_upgrade
-        else:
-            published = self.copy.store.get(CONFIG_NODE)
-            is_due = published is None or published.value != self._ensemble
-        if is_due:
-            self._configuring = self._propose(CONFIGURE, self._ensemble)
+        version, published = self.copy.version, self.copy.store.get(CONFIG_NODE)
+        if self._can_upgrade:
+            version = self.node.common_version
+        elif version == 1 or (published is not None and published.value == self._ensemble):
+            return
+        more = [version] if version > 2 else []
+        self._configuring = self._propose(CONFIGURE, self._ensemble, *more)
 
     def _delete_expired_nodes(self, now: float) -> None:
         interval = self._settings.container_interval / 1000
         if now - self._containers_checked_at < interval:
             return
         self._containers_checked_at = now
-        if self.copy.zookeeper.expiry.may_be_due(_wall()):
+        if self.copy.zookeeper.expiry.may_be_due(wall_time()):
             limit = math.ceil(self._settings.containers_per_minute * interval / 60)
-            self._propose(EXPIRE, _wall(), *([limit] if self.copy.version > 1 else []))
+            self._propose(EXPIRE, wall_time(), *([limit] if self.copy.version > 1 else []))
 
     def _check_quotas(self, now: float) -> None:
         """Log a warning for each soft quota that is exceeded now but was not at the last check."""
@@ -392,8 +366,3 @@ class Sessions:
         for path in sorted(found - self._exceeded):
             LOGGER.warning("%s: %s exceeds its quota", self.node.name, printable(path))
         self._exceeded = found
-
-
-def _wall() -> int:
-    """Return the wall-clock time for node stats, in milliseconds."""
-    return time.time_ns() // 1_000_000

@@ -77,8 +77,9 @@ class Traffic:
         self.sent += 1
         self.answered += 1
         self.waited += waited
-        self.shortest = min(self.shortest, waited)
-        self.longest = max(self.longest, waited)
+        if not self.shortest <= waited <= self.longest:
+            self.shortest = min(self.shortest, waited)
+            self.longest = max(self.longest, waited)
 
     def end(self) -> None:
         """Discard the outstanding requests, which will get no response."""

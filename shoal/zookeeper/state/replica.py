@@ -5,9 +5,11 @@
 
 All servers must apply an entry identically, also during a rolling upgrade, and an old log must
 replay with the original results. The state therefore has a version. The version starts at 1, and
-the leader raises it with `CONFIGURE` once every server supports version 2. Version 2 adds `WRITE`,
-which replaces `CHANGE`. `WRITE` rejects writes from a session's superseded connections, protects
-`/zookeeper`, and allows large nodes.
+the leader raises it with `CONFIGURE` once every server supports a later version.
+
+Version 2 adds `WRITE`, which replaces `CHANGE`. `WRITE` rejects writes from a session's superseded
+connections, protects `/zookeeper`, and allows large nodes. Version 3 adds `BATCH`, which has the
+same effect as one `WRITE` for each of several connections.
 """
 
 from __future__ import annotations
@@ -60,10 +62,10 @@ from shoal.zookeeper.wire.requests import (
     read_parts,
 )
 
-OPEN, ATTACH, RENEW, CHANGE, CLOSE, EXPIRE, LOAD, CONFIGURE, WRITE, IMPORT = range(10)
+OPEN, ATTACH, RENEW, CHANGE, CLOSE, EXPIRE, LOAD, CONFIGURE, WRITE, IMPORT, BATCH = range(11)
 
 #: The latest version of the state.
-VERSION: Final = 2
+VERSION: Final = 3
 
 #: The node that lists the servers of the ensemble.
 CONFIG_NODE: Final = "/zookeeper/config"
@@ -109,6 +111,16 @@ class _Writer:
 def encode_request(kind: int, *fields: object) -> bytes:
     """Return a request for the log."""
     return REQUEST + bytes(msgpack.packb((kind, *fields)))
+
+
+def _attempt(handler: Callable[..., object], *arguments: object) -> object:
+    """Return the result of `handler`, or an error message if `handler` raises an exception."""
+    try:
+        return handler(*arguments)
+    except MemoryError:
+        raise
+    except Exception as error:  # noqa: BLE001 - an exception would stop every server
+        return f"not a request of this version: {type(error).__name__}"
 
 
 class ZookeeperReplica(FrontendReplica):
@@ -177,14 +189,12 @@ class ZookeeperReplica(FrontendReplica):
 
     def run(self, request: bytes, now: int) -> bytes:
         """Run a request; return the resulting zxid and the request's result, in msgpack."""
-        try:
-            kind, *fields = msgpack.unpackb(request, use_list=False)
-            answer = _HANDLERS[kind](self, now, *fields)
-        except MemoryError:
-            raise
-        except Exception as error:  # noqa: BLE001 - all servers have the entry: it must stop none
-            answer = f"not a request of this version: {type(error).__name__}"
+        answer = _attempt(self._dispatch, request, now)
         return bytes(msgpack.packb((self.store.applied_index, answer)))
+
+    def _dispatch(self, request: bytes, now: int) -> object:
+        kind, *fields = msgpack.unpackb(request, use_list=False)
+        return _HANDLERS[kind](self, now, *fields)
 
     def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
         if data.startswith(REQUEST):
@@ -204,12 +214,17 @@ class ZookeeperReplica(FrontendReplica):
         for session in self.zookeeper.tick(now, wall, limit=limit):
             self._forget(session)
 
-    def _configure(self, now: int, ensemble: bytes) -> None:
-        """Raise the version of the state, and publish the list of servers."""
+    def _configure(self, now: int, ensemble: bytes, version: int = 2) -> None:
+        """Raise the version of the state to `version`, and publish the list of servers."""
+        if version not in range(2, VERSION + 1):
+            raise ValueError(version)
         if self.version == 1:
-            self.version = VERSION
             config = evolve(self.store.config, value_size_max=REQUEST_SIZE_LIMIT)
             self.store.apply(Configure(config), now=now)
+        if self.version < 3 <= version:
+            # An earlier release would skip `BATCH` entries in the log, but rejects the snapshot.
+            self.is_snapshot_wanted = True
+        self.version = max(self.version, version)
         for path in SYSTEM_NODES:
             if self.store.get(path) is None:
                 self.zookeeper.write(0, [CreateRequest(path)], now, time=0)
@@ -286,6 +301,19 @@ class ZookeeperReplica(FrontendReplica):
         quotas, no_ttl = options & _ENFORCE_QUOTAS, options & _NO_TTL_NODES
         writer = _Writer(now, wall, session, identities, bool(quotas), not no_ttl, is_current=True)
         return [self._run_packet(writer, op, data) for op, data in packets]
+
+    def _batch(
+        self,
+        now: int,
+        wall: int,
+        options: int,
+        writes: tuple[tuple[int, Identities, Packets, int], ...],
+    ) -> list[object]:
+        """Run the writes of several connections; one write's failure does not affect the others."""
+        return [
+            _attempt(self._write, now, wall, session, identities, packets, options, connected_at)
+            for session, identities, packets, connected_at in writes
+        ]
 
     def _write_version_1(
         self,
@@ -404,6 +432,8 @@ class ZookeeperReplica(FrontendReplica):
         fields: list[object] = [self.passwords, self.lists.export()]
         if self.version > 1 or self._imported:
             fields += [self.version, self._moved_at, self._imported]
+        if self.version > 2:
+            fields.append(None)  # releases that support only version 2 reject a sixth field
         head = bytes(msgpack.packb(fields))
         return chain((len(head).to_bytes(_LENGTH, "big") + head,), super().snapshot_pieces())
 
@@ -414,11 +444,16 @@ class ZookeeperReplica(FrontendReplica):
         before = tuple(self.passwords)
         try:
             self.passwords, lists, *rest = msgpack.unpackb(data[_LENGTH:end], strict_map_key=False)
-            self.version, self._moved_at, self._imported = rest or (1, {}, [])
+            self.version, self._moved_at, self._imported = rest[:3] or (1, {}, [])
             self._begin()
             self.lists.restore(lists)
         except (ValueError, TypeError) as error:
             raise CannotRestore(f"the snapshot is not a ZooKeeper server's: {error}") from error
+        if self.version > VERSION:
+            raise CannotRestore(
+                f"the snapshot has state version {self.version}, and this release supports "
+                f"versions up to {VERSION}: install a later release"
+            )
         for session in before:
             self.ended(session)
 
@@ -435,4 +470,5 @@ _HANDLERS: Final[dict[int, Callable[..., Any]]] = {
     CONFIGURE: ZookeeperReplica._configure,
     WRITE: ZookeeperReplica._write,
     IMPORT: ZookeeperReplica._import,
+    BATCH: ZookeeperReplica._batch,
 }

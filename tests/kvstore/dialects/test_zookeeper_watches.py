@@ -313,3 +313,14 @@ def test_an_event_reaches_only_its_audience() -> None:
         session.exists("/a", watch=True)
     allowed.create("/a")
     assert (allowed.poll().path, denied.poll(), zookeeper.watches.count) == ("/a", None, 0)
+
+
+def test_poll_all_removes_the_pending_events_of_one_session(zookeeper: Zookeeper) -> None:
+    first, second = zookeeper.open_session(), zookeeper.open_session()
+    for session in (first, second):
+        session.add_watch("/", RECURSIVE)
+    first.create("/a")
+    first.create("/b")
+    assert [event.path for event in zookeeper.watches.poll_all(first.id)] == ["/a", "/b"]
+    assert not list(zookeeper.watches.poll_all(first.id))
+    assert zookeeper.watches.waiting == (second.id,)

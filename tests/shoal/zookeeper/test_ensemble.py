@@ -74,8 +74,11 @@ def test_the_raft_port_of_a_standalone_server_requires_a_secret_key(tmp_path: Pa
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "value", "version"), [("VERSION_TAG", "other", 1), ("VERSION", 2, 2)]
+)
 def test_the_state_is_upgraded_only_when_every_server_supports_that(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, value: object, version: int
 ) -> None:
     keys = {f"server.{n}": f"127.0.0.1:{free_port()}:{free_port()}" for n in (1, 2)}
 
@@ -88,7 +91,7 @@ def test_the_state_is_upgraded_only_when_every_server_supports_that(
 
     def make_previous_release(*arguments):
         with monkeypatch.context() as patch:
-            patch.setattr(ensemble, "VERSION_TAG", "other")
+            patch.setattr(ensemble, name, value)
             return ensemble.make_node(*arguments)
 
     async def run() -> None:
@@ -97,9 +100,9 @@ def test_the_state_is_upgraded_only_when_every_server_supports_that(
                 patch.setattr(serving, "make_node", make_previous_release)
                 async with server(2):
                     await asyncio.to_thread(write_and_read, current.address[1])
-                    assert current.sessions.copy.version == 1
+                    assert current.sessions.copy.version == version
             async with server(2), asyncio.timeout(60):
-                await current.node.until(lambda: current.sessions.copy.version == 2)
+                await current.node.until(lambda: current.sessions.copy.version == 3)
                 await asyncio.to_thread(write_and_read, current.address[1])
 
     asyncio.run(run())

@@ -7,8 +7,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvstore.dialects.zookeeper import Zookeeper, draft, nodes, server
+from kvstore.dialects.zookeeper import Zookeeper, nodes
 from kvstore.dialects.zookeeper.values import AddWatchMode
+from kvstore.state.ordered import OrderedKeys
 from kvstore.store import Store
 from shoal.zookeeper.state import replica as kinds
 from shoal.zookeeper.wire.jute import pack_buffer, pack_int, pack_text
@@ -58,17 +59,17 @@ def test_the_fast_path_gives_the_same_responses_events_and_state(number, monkeyp
     assert fast == replay(number)
 
 
-def test_set_data_reads_one_node_and_applies_one_put(monkeypatch):
+def test_set_data_of_a_leaf_builds_one_stat_counts_no_children_and_applies_one_put(monkeypatch):
     replica, session, at = upgraded()
     write(replica, session, at, create("/a"))
-    reads, commands, apply = Mock(wraps=nodes.read_node), [], Store.apply
+    counts, commands, apply = Mock(), [], Store.apply
 
     def record(store, command, **options):
         commands.append(type(command).__name__)
         return apply(store, command, **options)
 
-    monkeypatch.setattr(server, "read_node", reads)
-    monkeypatch.setattr(draft, "read_node", reads)
+    monkeypatch.setattr(OrderedKeys, "count", counts)
+    monkeypatch.setattr(nodes, "Stat", stats := Mock(wraps=nodes.Stat))
     monkeypatch.setattr(Store, "apply", record)
     assert write(replica, session, at, set_data("/a", b"1")) == [0]
-    assert (reads.call_count, commands) == (1, ["Put"])
+    assert (stats.call_count, counts.call_count, commands) == (1, 0, ["Put"])

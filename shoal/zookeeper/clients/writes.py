@@ -1,0 +1,197 @@
+"""Replicates the write requests of one server's clients.
+
+The writes that all connections submit in one event-loop iteration share a log entry, so the cost of
+forwarding and replicating an entry is divided among them. No write waits for an earlier entry. A
+connection submits its next write only after the previous write has completed, which keeps the
+requests of each session in order.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import NamedTuple, TypeAlias
+
+import msgpack
+from attrs import define
+
+from shoal.errors import Refused, ShoalError
+from shoal.node.client.local import Pending
+from shoal.node.client.pending import plain
+from shoal.zookeeper.ensemble import ZookeeperNode
+from shoal.zookeeper.settings import Settings
+from shoal.zookeeper.state.access import FORMER_X509, SUPER, Identities
+from shoal.zookeeper.state.replica import BATCH, CHANGE, WRITE, Option, encode_request
+
+#: The maximum number of requests in a log entry, and the total size in bytes at which no further
+#: request is added to the entry.
+BATCH_MAX, BATCH_SIZE_MAX = 1000, 1 << 20
+
+#: The code, zxid and response of each request of a write.
+Results: TypeAlias = Sequence[tuple[int, int, bytes]]
+
+#: The results of a write, or the reason why the results are unknown.
+Outcome: TypeAlias = Results | BaseException
+
+
+class Grant(NamedTuple):
+    """The result of a successful handshake, which assigns a session to one connection.
+
+    Attributes:
+        session: The session's ID.
+        timeout: The session timeout in milliseconds.
+        connected_at: The zxid of the handshake. This zxid is a fencing token: the connection's
+            writes fail once the session has completed a later handshake.
+    """
+
+    session: int
+    timeout: int
+    connected_at: int
+
+
+@define(eq=False)
+class Write:
+    """Consecutive write requests of one connection.
+
+    Attributes:
+        grant: The connection's session.
+        identities: The client's identities.
+        packets: The opcode and the body of each request.
+        size: The total size of the requests and the identities, in bytes.
+        on_done: Called when the local replica has applied the requests, or when the write has
+            failed. A failed write may have been applied.
+        proposal: The proposal of the log entry, if the entry contains no other write.
+    """
+
+    grant: Grant
+    identities: Identities
+    packets: Sequence[tuple[int, bytes]]
+    size: int
+    on_done: Callable[[Write, Outcome], None]
+    proposal: Pending[bytes] | None = None
+
+
+class Writes:
+    """The pending writes of one server.
+
+    Args:
+        node: The server's node.
+        settings: The server's settings.
+    """
+
+    def __init__(self, node: ZookeeperNode, settings: Settings) -> None:
+        self._node = node
+        self._loop = asyncio.get_running_loop()
+        self._enforces_quotas = settings.enforces_quotas
+        self._options = (Option.ENFORCE_QUOTAS.value if settings.enforces_quotas else 0) | (
+            0 if settings.allows_ttl else Option.NO_TTL_NODES.value
+        )
+        self._queued: dict[Write, None] = {}
+        self._proposals: set[Pending[bytes]] = set()  # the event loop does not keep tasks alive
+        # The zxid, writes and results of each committed entry that the local replica lacks.
+        self._committed: list[tuple[int, list[Write], Sequence[Results | str]]] = []
+
+    def submit(self, write: Write) -> None:
+        """Start a write; its callback is called after this method has returned."""
+        if not self._queued:
+            self._loop.call_soon(self._propose_queued)
+        self._queued[write] = None
+
+    def cancel(self, write: Write) -> None:
+        """Stop retrying the write of a closed connection; the write may still be applied.
+
+        A write that shares its entry is not stopped. Such a write fails with `SessionMoved` if the
+        session reconnects first.
+        """
+        self._queued.pop(write, None)
+        if write.proposal is not None:
+            write.proposal.cancel()
+
+    def complete_applied(self) -> None:
+        """Complete the committed writes that the local replica has applied."""
+        if self._committed:
+            committed, self._committed = self._committed, []
+            for entry in committed:
+                self._complete(*entry)
+
+    def _propose_queued(self) -> None:
+        queued, self._queued = list(self._queued), {}
+        for writes in self._batches(queued):
+            try:
+                proposal = self._node.begin_change(self._encode(writes), plain)
+            except ShoalError as error:
+                _fail(writes, error)
+                continue
+            if len(writes) == 1:
+                writes[0].proposal = proposal
+            self._proposals.add(proposal)
+            proposal.add_done_callback(partial(self._proposal_done, writes))
+
+    def _batches(self, writes: list[Write]) -> Iterator[list[Write]]:
+        """Divide `writes` into log entries."""
+        count_max = BATCH_MAX if self._node.tree.version >= 3 else 1
+        batch: list[Write] = []
+        count = size = 0
+        for write in writes:
+            count += len(write.packets)
+            size += write.size
+            if batch and (count > count_max or size > BATCH_SIZE_MAX):
+                yield batch
+                batch, count, size = [], len(write.packets), write.size
+            batch.append(write)
+        if batch:
+            yield batch
+
+    def _encode(self, writes: list[Write]) -> bytes:
+        """Return the log entry for `writes`, in a format that all servers support."""
+        if len(writes) > 1:
+            rows = [
+                (each.grant.session, each.identities, each.packets, each.grant.connected_at)
+                for each in writes
+            ]
+            return encode_request(BATCH, wall_time(), self._options, rows)
+        (write,) = writes
+        session, _, connected_at = write.grant
+        if self._node.tree.version > 1:
+            fields = write.identities, write.packets, self._options, connected_at
+            return encode_request(WRITE, wall_time(), session, *fields)
+        identities = [
+            ("x509" if scheme == FORMER_X509 else scheme, name)
+            for scheme, name in write.identities
+            if (scheme, name) != SUPER
+        ]
+        quotas = [True] if self._enforces_quotas else []
+        return encode_request(CHANGE, wall_time(), session, identities, write.packets, *quotas)
+
+    def _proposal_done(self, writes: list[Write], proposal: Pending[bytes]) -> None:
+        self._proposals.discard(proposal)
+        writes[0].proposal = None  # avoids a reference cycle
+        if proposal.cancelled():
+            return
+        if (error := proposal.exception()) is not None:
+            _fail(writes, error)
+            return
+        zxid, results = msgpack.unpackb(proposal.result(), use_list=False)
+        if len(writes) == 1 or isinstance(results, str):
+            results = [results] * len(writes)
+        self._complete(zxid, writes, results)
+
+    def _complete(self, zxid: int, writes: list[Write], results: Sequence[Results | str]) -> None:
+        """Pass each write its results, once a read from the local replica would see the write."""
+        if self._node.copy.store.applied_index < zxid:
+            self._committed.append((zxid, writes, results))
+            return
+        for write, result in zip(writes, results, strict=True):
+            write.on_done(write, Refused(result) if isinstance(result, str) else result)
+
+
+def _fail(writes: list[Write], error: BaseException) -> None:
+    for write in writes:
+        write.on_done(write, error)
+
+
+def wall_time() -> int:
+    """Return the wall-clock time for node stats, in milliseconds."""
+    return time.time_ns() // 1_000_000

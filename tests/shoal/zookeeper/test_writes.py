@@ -1,0 +1,255 @@
+"""The write path: shared log entries, the order of responses, and counted work."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import struct
+from contextlib import asynccontextmanager
+from unittest.mock import Mock
+
+import msgpack
+import pytest
+
+from kvstore.dialects.zookeeper.values import Code
+from shoal.errors import NotRunning
+from shoal.node.state.replica import CannotRestore
+from shoal.zookeeper import ensemble
+from shoal.zookeeper.clients import writes
+from shoal.zookeeper.clients.connection import Connection
+from shoal.zookeeper.serving import Server
+from shoal.zookeeper.settings import make_settings
+from shoal.zookeeper.state import replica as kinds
+from shoal.zookeeper.wire.jute import Reader, pack_buffer, pack_int, pack_text
+from shoal.zookeeper.wire.requests import Op
+from tests.shoal.zookeeper.raw import TIMEOUT, create, read, set_data
+from tests.shoal.zookeeper.test_replica import restored, run, upgraded
+from tests.shoal.zookeeper.test_set_data import random_request
+
+EVENT = -1
+
+
+class Client:
+    """A connection whose transport records each call of `write`."""
+
+    def __init__(self, server):
+        self.sent, self.is_closed = [], False
+        self.connection = Connection(server.sessions, server.settings, str)
+        self.connection.connection_made(self)
+
+    def get_extra_info(self, name):
+        return {"peername": ("127.0.0.1", 1), "sockname": ("127.0.0.1", 2)}.get(name)
+
+    def write(self, data):
+        self.sent.append(bytes(data))
+
+    def is_closing(self):
+        return self.is_closed
+
+    def close(self):
+        self.is_closed = True
+
+    def send(self, *requests):
+        """Send requests in one segment, with the xids 1, 2 and so on."""
+        packets = (
+            pack_int(xid) + pack_int(op) + body for xid, (op, body) in enumerate(requests, 1)
+        )
+        self.connection.data_received(b"".join(map(pack_buffer, packets)))
+
+    async def segment(self):
+        await until(lambda: self.sent)
+        return self.sent.pop(0)
+
+    async def receive(self):
+        """Return the xid, code and body of each packet in the next call of `write`."""
+        reader, packets = Reader(await self.segment()), []
+        while not reader.is_at_end:
+            packet = reader.buffer()
+            packets.append((*struct.unpack_from(">i8xi", packet), packet[16:]))
+        return packets
+
+
+async def until(condition):
+    async with asyncio.timeout(TIMEOUT):
+        while not condition():  # noqa: ASYNC110
+            await asyncio.sleep(0.001)
+
+
+@asynccontextmanager
+async def serving(directory, count):
+    """Yield a server, `count` clients, and a list of the kinds of the proposed write entries."""
+    keys = {"dataDir": str(directory), "clientPort": "0", "clientPortAddress": "127.0.0.1"}
+    async with Server(make_settings(keys), profile="local") as server:
+        await server.ready()
+        clients = [Client(server) for _ in range(count)]
+        for client in clients:
+            head = struct.pack(">iqiq", 0, 0, 30_000, 0) + pack_buffer(bytes(16))
+            client.connection.data_received(pack_buffer(head))
+        for client in clients:
+            await client.segment()
+        proposed, begin_change = [], server.node.begin_change
+
+        def record(request, decode):
+            if (kind := msgpack.unpackb(request[1:])[0]) in {kinds.WRITE, kinds.BATCH}:
+                proposed.append(kind)
+            return begin_change(request, decode)
+
+        server.node.begin_change = record
+        yield server, clients, proposed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("version", "size", "expected"),
+    [
+        (3, 10, [kinds.BATCH]),
+        (3, 200_000, [kinds.BATCH, kinds.WRITE]),
+        (2, 10, [kinds.WRITE] * 6),
+    ],
+)
+def test_simultaneous_writes_share_a_log_entry_if_all_servers_support_batches(
+    tmp_path, monkeypatch, version, size, expected
+):
+    monkeypatch.setattr(ensemble, "VERSION", version)
+
+    async def main():
+        async with serving(tmp_path, 6) as (_, clients, proposed):
+            for number, client in enumerate(clients):
+                client.send(create(f"/{number}", bytes(size)))
+            for number, client in enumerate(clients):
+                assert await client.receive() == [(1, 0, pack_text(f"/{number}"))]
+            assert proposed == expected
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_write_needs_no_task_and_its_event_and_response_share_a_system_call(tmp_path):
+    async def main():
+        async with serving(tmp_path, 2) as (_, (writer, watcher), _):
+            for client in (writer, watcher):
+                client.send(read(Op.GET_DATA, "/", watch=True), read(Op.EXISTS, "/"))
+                assert [xid for xid, _, _ in await client.receive()] == [1, 2]
+            tasks = asyncio.all_tasks()
+            writer.send(set_data("/", b"1"))
+            assert asyncio.all_tasks() == tasks
+            assert [xid for xid, _, _ in await writer.receive()] == [EVENT, 1]
+            assert [xid for xid, _, _ in await watcher.receive()] == [EVENT]
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_read_waits_for_the_earlier_writes_of_its_connection_and_not_for_later_ones(tmp_path):
+    async def main():
+        async with serving(tmp_path, 1) as (_, (client,), proposed):
+            get = read(Op.GET_DATA, "/")
+            client.send(set_data("/", b"1"), set_data("/", b"2"), get, set_data("/", b"3"))
+            client.send(get)
+            packets = []
+            while len(packets) < 5:
+                packets += await client.receive()
+            assert [xid for xid, _, _ in packets] == [1, 2, 3, 4, 1]
+            assert [Reader(packets[at][2]).buffer() for at in (2, 4)] == [b"2", b"3"]
+            assert proposed == [kinds.WRITE] * 2
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_lost_connection_does_not_affect_the_other_writes_of_an_entry(tmp_path):
+    async def main():
+        async with serving(tmp_path, 3) as (server, (early, late, last), proposed):
+            for client, path in (early, "/early"), (late, "/late"), (last, "/last"):
+                client.send(create(path))
+            early.connection.connection_lost(None)
+            await asyncio.sleep(0)
+            assert proposed == [kinds.BATCH]
+            late.connection.connection_lost(None)
+            assert await last.receive() == [(1, 0, pack_text("/last"))]
+            assert (early.sent, late.sent, server.node.copy.store.get("/early")) == ([], [], None)
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_failed_entry_closes_all_of_its_connections_without_a_response(tmp_path):
+    async def main():
+        async with serving(tmp_path, 2) as (server, clients, _):
+            server.node.begin_change = Mock(side_effect=NotRunning("stopped"))
+            for client in clients:
+                client.send(set_data("/"), read(Op.EXISTS, "/"))
+            await until(lambda: all(client.is_closed for client in clients))
+            assert [client.sent for client in clients] == [[], []]
+
+    asyncio.run(main())
+
+
+def test_a_write_completes_only_when_the_local_replica_has_applied_it():
+    async def main():
+        node, on_done, proposal = Mock(), Mock(), asyncio.Future()
+        node.tree.version, node.copy.store.applied_index = 3, 6
+        node.begin_change.return_value = proposal
+        pending = writes.Writes(node, Mock())
+        write = writes.Write(writes.Grant(1, 1, 1), (), [set_data("/")], 10, on_done)
+        pending.submit(write)
+        proposal.set_result(msgpack.packb((7, [(0, 7, b"stat")])))
+        for _ in range(3):
+            await asyncio.sleep(0)
+            pending.complete_applied()
+        on_done.assert_not_called()
+        node.copy.store.applied_index = 7
+        pending.complete_applied()
+        pending.complete_applied()
+        on_done.assert_called_once_with(write, ((0, 7, b"stat"),))
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("number", range(4))
+def test_a_batch_has_the_same_effect_as_one_entry_for_each_write(number):
+    rng = random.Random(number)
+    (batched, session, old), (single, _, _) = upgraded(), upgraded()
+    for replica in batched, single:
+        new, _ = run(replica, kinds.ATTACH, session, b"password", "server.2")
+        at, (other, _) = run(replica, kinds.OPEN, 10_000, b"")
+    writers = [(session, old), (session, new), (other, at), (other + 1, at)]
+    codes = set()
+    for wall in range(12):
+        rows = [
+            (writer, (), [random_request(rng) for _ in range(rng.randint(1, 2))], connected_at)
+            for writer, connected_at in rng.sample(writers, len(writers))
+        ]
+        expected = [run(single, kinds.WRITE, wall, *row[:3], 0, row[3])[1] for row in rows]
+        assert run(batched, kinds.BATCH, wall, 0, rows)[1] == expected
+        codes |= {code for results in expected for code, _, _ in results}
+    assert batched.snapshot() == single.snapshot()
+    assert codes >= {Code.OK, Code.SESSION_MOVED, Code.SESSION_EXPIRED}
+
+
+def test_a_malformed_write_does_not_affect_the_other_writes_of_a_batch():
+    replica, session, at = upgraded()
+    rows = [(session, (), [None], at), (session, (), [create("/a")], at)]
+    zxid, (error, results) = run(replica, kinds.BATCH, 0, 0, rows)
+    assert "TypeError" in error
+    assert results == [[0, zxid, pack_text("/a")]]
+
+
+def test_the_upgrade_to_version_3_requests_a_snapshot_that_version_2_cannot_read():
+    replica, _, _ = upgraded()
+
+    def header():
+        return msgpack.unpackb(next(replica.snapshot_pieces())[8:], strict_map_key=False)
+
+    assert (len(header()), replica.is_snapshot_wanted) == (5, False)
+    run(replica, kinds.CONFIGURE, b"", 3)
+    assert (len(header()), replica.is_snapshot_wanted) == (6, True)
+    run(replica, kinds.CONFIGURE, b"")
+    assert restored(replica).version == 3
+
+
+def test_a_snapshot_of_a_later_version_is_rejected():
+    replica, _, _ = upgraded()
+    replica.version = kinds.VERSION + 1
+    with pytest.raises(CannotRestore, match="state version 4"):
+        restored(replica)
