@@ -33,39 +33,70 @@ class Unavailable(Exception):
 
 
 @frozen
+class Selection:
+    """The tests to run; all tests by default.
+
+    Attributes:
+        quick: Whether to run only the part that CI runs.
+        names: The names of test functions, without their package, class or parameters.
+    """
+
+    quick: bool = False
+    names: Sequence[str] = ()
+
+    def go_pattern(self, quick: str) -> str:
+        """Return the argument of `-test.list`, given the pattern of the quick part."""
+        if self.names:
+            return f"^({'|'.join(self.names)})$"
+        return quick if self.quick else "^Test"
+
+    def pytest_arguments(self, quick: str) -> list[str]:
+        """Return pytest's `-k` option, given the expression for the quick part."""
+        return ["-k", " or ".join(self.names) or (quick if self.quick else "")]
+
+
+@frozen
 class Suite:
     """The test suite of another project.
 
     Attributes:
-        name: Its name on the command line.
-        install: Installs it into a directory in the cache; raises `Unavailable`.
-        run: Runs it, given that directory, an empty one to work in, the side, and whether to run
-            only the quick part.
+        name: The suite's name on the command line.
+        install: Installs the suite into a directory in the cache; raises `Unavailable`.
+        run: Runs the suite, given that directory, an empty working directory, the side and the
+            selection.
         exceptions: The tests that are known to pass only with the original, with the reasons.
+        patch: Source code that the installation compiles into the suite. If the code has changed,
+            the suite is installed again.
     """
 
     name: str
     install: Callable[[Path], None]
-    run: Callable[[Path, Path, Side, bool], Results]
+    run: Callable[[Path, Path, Side, Selection], Results]
     exceptions: Mapping[str, str] = field(factory=dict)
+    patch: str = ""
 
     def installed(self) -> Path:
         """Return the suite's directory in the cache, and install the suite if necessary."""
         directory = CACHE / self.name
-        if not (directory / "installed").exists():
+        marker = directory / "installed"
+        if not marker.exists() or marker.read_text() != self.patch:
             directory.mkdir(parents=True, exist_ok=True)
             self.install(directory)
-            (directory / "installed").touch()
+            marker.write_text(self.patch)
         return directory
 
 
 @frozen
 class Comparison:
-    """The results of one suite on both sides."""
+    """The results of one suite on both sides.
+
+    If `failures_only` is true, the original ran only the tests that Shoal did not pass.
+    """
 
     suite: Suite
     shoal: Results
     original: Results
+    failures_only: bool = False
 
     @property
     def regressions(self) -> list[str]:
@@ -77,9 +108,11 @@ class Comparison:
     def __str__(self) -> str:
         names = sorted(self.shoal.keys() | self.original.keys())
         ours, theirs = (list(each.values()).count("passed") for each in (self.shoal, self.original))
-        lines = [
-            f"{self.suite.name}: {len(names)} tests; Shoal passes {ours}, the original {theirs}"
-        ]
+        head = f"{self.suite.name}: {len(names)} tests; Shoal passes {ours}, the original {theirs}"
+        if self.failures_only:
+            names = [name for name in names if self.shoal.get(name) != "passed"]
+            head += f" of the other {len(names)}"
+        lines = [head]
         for name in names:
             shoal, original = (each.get(name, "not run") for each in (self.shoal, self.original))
             if shoal != original:
@@ -90,19 +123,31 @@ class Comparison:
         return "\n".join(lines)
 
 
-def compare(suite: Suite, work: Path, *, quick: bool) -> Comparison:
-    """Run a suite on both sides; the logs stay below `work`."""
+def compare(
+    suite: Suite, work: Path, selection: Selection, *, failures_only: bool = False
+) -> Comparison:
+    """Run a suite on both sides; the logs stay below `work`.
+
+    With `failures_only`, the original runs only the tests that Shoal did not pass.
+    """
     directory = suite.installed()
 
-    def run(side: Side) -> Results:
+    def run(side: Side, tests: Selection) -> Results:
         folder = work / f"{suite.name}-{side}"
         folder.mkdir(parents=True)
-        return suite.run(directory, folder, side, quick)
+        return suite.run(directory, folder, side, tests)
 
-    comparison = Comparison(suite, run("shoal"), run("original"))
-    if "passed" not in comparison.original.values():
+    shoal = run("shoal", selection)
+    if failures_only and "passed" in shoal.values():
+        missed = [name for name, result in shoal.items() if result != "passed"]
+        functions = sorted({name.partition("[")[0].rpartition(".")[2] for name in missed})
+        original = run("original", Selection(names=functions)) if missed else {}
+        original = {name: original.get(name, "not run") for name in missed}
+        return Comparison(suite, shoal, original, failures_only=True)
+    original = run("original", selection)
+    if "passed" not in original.values():
         raise RuntimeError(f"no test of {suite.name} passes with the original; see {work}")
-    return comparison
+    return Comparison(suite, shoal, original)
 
 
 def install_step(*command: str | Path, **options: object) -> None:

@@ -7,7 +7,7 @@ import os
 import pytest
 
 from tests.suites.__main__ import SUITES
-from tests.suites.suite import Comparison, Suite, Unavailable, compare
+from tests.suites.suite import Comparison, Selection, Suite, Unavailable, compare
 
 
 def test_only_a_test_that_passes_with_the_original_alone_is_a_regression():
@@ -26,11 +26,31 @@ def test_only_a_test_that_passes_with_the_original_alone_is_a_regression():
     ]
 
 
+def test_the_original_can_run_only_the_tests_that_shoal_does_not_pass(tmp_path, monkeypatch):
+    monkeypatch.setattr("tests.suites.suite.CACHE", tmp_path)
+    shoal = {"a.same": "passed", "a.worse[1.5]": "failed", "a.worse[2]": "passed", "b": "skipped"}
+
+    def run(directory, work, side, selection):
+        if side == "shoal":
+            return shoal
+        assert selection.go_pattern("quick") == "^(b|worse)$"
+        assert selection.pytest_arguments("quick") == ["-k", "b or worse"]
+        return {"a.worse[1.5]": "passed", "a.worse[2]": "passed", "b": "skipped"}
+
+    comparison = compare(Suite("example", print, run), tmp_path, Selection(), failures_only=True)
+
+    assert comparison.regressions == ["a.worse[1.5]"]
+    assert str(comparison).splitlines() == [
+        "example: 4 tests; Shoal passes 2, the original 1 of the other 2",
+        "  a.worse[1.5]: Shoal failed, original passed",
+    ]
+
+
 @pytest.mark.interop
 @pytest.mark.parametrize("name", SUITES)
 def test_what_passes_with_the_original_passes_with_shoal(name, tmp_path):
     try:
-        comparison = compare(SUITES[name], tmp_path, quick=True)
+        comparison = compare(SUITES[name], tmp_path, Selection(quick=True))
     except Unavailable as error:
         if os.environ.get("SHOAL_REQUIRE_PEERS") == "1":
             raise

@@ -16,6 +16,7 @@ from tests.shoal.ports import free_port
 from tests.shoal.zookeeper.raw import mode, wait_for
 from tests.suites.suite import (
     Results,
+    Selection,
     Side,
     Suite,
     Unavailable,
@@ -80,6 +81,8 @@ def standalone(side: Side, work: Path) -> Iterator[int]:
         try:
             wait_for(lambda: mode(port))
             yield port
+            if server.poll() is not None:
+                raise RuntimeError(f"the server exited during the tests; see {log.name}")
         finally:
             server.kill()
 
@@ -92,10 +95,10 @@ def install_aiozk(directory: Path) -> None:
         archive.extractall(directory, filter="data")
 
 
-def run_aiozk(directory: Path, work: Path, side: Side, quick: bool) -> Results:
+def run_aiozk(directory: Path, work: Path, side: Side, selection: Selection) -> Results:
     source = next(path for path in directory.glob("aiozk-*") if path.is_dir())
-    names = ["test_client.py", "test_transaction.py", "test_counter.py"] if quick else [""]
-    arguments = ["-o", "addopts=", *(str(source / "aiozk/test" / name) for name in names)]
+    tests = selection.pytest_arguments("test_client.py or test_transaction.py or test_counter.py")
+    arguments = ["-o", "addopts=", *tests, str(source / "aiozk/test")]
     with standalone(side, work) as port:
         return run_pytest(directory, work, arguments, ZK_HOST="127.0.0.1", ZK_PORT=str(port))
 
@@ -104,12 +107,12 @@ def install_tooz(directory: Path) -> None:
     python_environment(directory, TOOZ, "fixtures", "testtools")
 
 
-def run_tooz(directory: Path, work: Path, side: Side, quick: bool) -> Results:
+def run_tooz(directory: Path, work: Path, side: Side, selection: Selection) -> Results:
     modules = ["tooz.tests.test_coordination", "tooz.tests.test_partitioner"]
-    selection = ["-k", "create_group or join_group or capabilities"] if quick else []
+    tests = selection.pytest_arguments("create_group or join_group or capabilities")
     with standalone(side, work) as port:
         url = f"kazoo://127.0.0.1:{port}?timeout=5"
-        return run_pytest(directory, work, [*selection, "--pyargs", *modules], TOOZ_TEST_URL=url)
+        return run_pytest(directory, work, [*tests, "--pyargs", *modules], TOOZ_TEST_URL=url)
 
 
 def install_go_client(directory: Path) -> None:
@@ -123,7 +126,7 @@ def install_go_client(directory: Path) -> None:
     install_step("go", "test", "-c", "-vet=off", "-o", "../tests", cwd=source, env=variables)
 
 
-def run_go_client(directory: Path, work: Path, side: Side, quick: bool) -> Results:
+def run_go_client(directory: Path, work: Path, side: Side, selection: Selection) -> Results:
     # The tests start each server as `java -jar JAR server zoo.cfg`.
     java = work / "java"
     java.write_text(f'#!/bin/sh\nexec {shlex.join(server_command(side))} "$4"\n')
@@ -131,7 +134,7 @@ def run_go_client(directory: Path, work: Path, side: Side, quick: bool) -> Resul
     jar = work / "contrib/fatjar/zookeeper-0-fatjar.jar"
     jar.parent.mkdir(parents=True)
     jar.touch()
-    pattern = "^Test(Multi|ChildWatch|GetSetACL)$" if quick else "^Test"
+    pattern = selection.go_pattern("^Test(Multi|ChildWatch|GetSetACL)$")
     variables = {"PATH": f"{work}:{os.environ['PATH']}", "ZOOKEEPER_PATH": str(work)}
     return run_go_tests(directory / "tests", work, pattern, **variables)
 
@@ -139,5 +142,5 @@ def run_go_client(directory: Path, work: Path, side: Side, quick: bool) -> Resul
 SUITES = [
     Suite("aiozk", install_aiozk, run_aiozk),
     Suite("tooz", install_tooz, run_tooz),
-    Suite("go-zookeeper", install_go_client, run_go_client),
+    Suite("go-zookeeper", install_go_client, run_go_client, patch=GO_SERVING),
 ]

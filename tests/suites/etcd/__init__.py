@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 
 from tests.suites.etcd.runner import PACKAGES, SOURCE
-from tests.suites.suite import TIMEOUT, Results, Side, Suite, Unavailable, install_step
+from tests.suites.suite import TIMEOUT, Results, Selection, Side, Suite, Unavailable, install_step
 
 HERE = Path(__file__).parent
 
@@ -51,10 +51,10 @@ def install(directory: Path) -> None:
         install_step(*build, f"go.etcd.io/etcd/{package}", env=os.environ | variables)
 
 
-def run(directory: Path, work: Path, side: Side, quick: bool) -> Results:
+def run(directory: Path, work: Path, side: Side, selection: Selection) -> Results:
     """Run the tests, in a private network if this user can create one."""
     command = [sys.executable, str(HERE / "runner.py"), str(directory), str(work), side]
-    command += [QUICK if quick else "^Test"]
+    command += [selection.go_pattern(QUICK)]
     probe = ["unshare", "--net", "nft", "list", "tables"]
     if (
         shutil.which("unshare")
@@ -65,4 +65,4 @@ def run(directory: Path, work: Path, side: Side, quick: bool) -> Results:
     return json.loads((work / "results.json").read_text())
 
 
-SUITES = [Suite("etcd", install, run, EXCEPTIONS)]
+SUITES = [Suite("etcd", install, run, EXCEPTIONS, (HERE / "cluster.go").read_text())]

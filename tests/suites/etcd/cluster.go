@@ -142,7 +142,8 @@ func (c *cluster) mustNewMember(t testing.TB) *member {
 	m.DataDir = fmt.Sprintf("%s/%s", os.Getenv("SUITE_DATA"), m.Name)
 	m.QuotaBackendBytes = c.cfg.QuotaBackendBytes
 	m.TickMs, m.ElectionTicks = 10, electionTicks
-	if strings.HasSuffix(t.Name(), "RequireLeader") { // these tests assume the original's timeout
+	// These tests depend on the election timeout of etcd's own cluster helper.
+	if strings.HasSuffix(t.Name(), "RequireLeader") || t.Name() == "TestV3LeaseFailover" {
 		m.ElectionTicks = 10
 	}
 	m.s = &handle{m: m}
