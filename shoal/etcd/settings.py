@@ -23,6 +23,9 @@ _LOCALHOST: Final = "127.0.0.1"
 #: The largest `--max-request-bytes`: a request must fit into a frame between servers.
 REQUEST_BYTES_MAX: Final = 60 << 20
 
+#: The valid values of `--bcrypt-cost`.
+BCRYPT_COSTS: Final = range(4, 32)
+
 _LOG_LEVELS: Final = {"WARN": "WARNING", "DPANIC": "ERROR", "PANIC": "ERROR", "FATAL": "ERROR"}
 
 
@@ -158,6 +161,9 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
     texts = {name: setting.default for name, setting in SETTINGS.items()} | given
     request_bytes = _number(texts, "max-request-bytes", 0)
     jwt = read_auth_token(texts["auth-token"])
+    cost = _number(texts, "bcrypt-cost", 0)
+    if cost not in BCRYPT_COSTS:
+        ignored["bcrypt-cost"] = f"{cost} is not between 4 and 31, so the default is used"
     name = texts["name"]
     advertised = read_urls("initial-advertise-peer-urls", texts["initial-advertise-peer-urls"])
     cluster = read_cluster(texts["initial-cluster"]) or {name: advertised}
@@ -178,8 +184,8 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
         is_new=texts["initial-cluster-state"] == "new",
         heartbeat_interval=_number(texts, "heartbeat-interval", 1),
         election_timeout=_number(texts, "election-timeout", 1),
-        snapshot_count=_number(texts, "snapshot-count", 1),
-        quota_backend_bytes=_number(texts, "quota-backend-bytes", -1),
+        snapshot_count=_number_or_default(texts, "snapshot-count"),
+        quota_backend_bytes=_number(texts, "quota-backend-bytes", -(1 << 63)),
         retention=read_retention(texts["auto-compaction-mode"], texts["auto-compaction-retention"]),
         cert_file=texts["cert-file"],
         key_file=texts["key-file"],
@@ -205,10 +211,10 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
         strict_reconfig_check=_switch(texts, "strict-reconfig-check"),
         corrupt_check_time=_corrupt_check_time(texts),
         warnings=tuple(_warnings(ignored, request_bytes, jwt)),
-        auth_token_ttl=_number(texts, "auth-token-ttl", 1),
+        auth_token_ttl=_number_or_default(texts, "auth-token-ttl"),
         jwt=jwt,
-        bcrypt_cost=min(_number(texts, "bcrypt-cost", 4), 31),
-        learners_max=_number(texts, "max-learners", 1),
+        bcrypt_cost=cost if cost in BCRYPT_COSTS else int(SETTINGS["bcrypt-cost"].default),
+        learners_max=_number(texts, "max-learners", 0),
         progress_interval=_seconds(texts, "watch-progress-notify-interval") or 600,
         log_level=_log_level(texts["log-level"]),
         profile=profile,
@@ -362,6 +368,11 @@ def _number(texts: Mapping[str, str], flag: str, least: int) -> int:
     if number < least:
         raise ConfigurationError(f"--{flag} must be {least} or more, not {number}")
     return number
+
+
+def _number_or_default(texts: Mapping[str, str], flag: str) -> int:
+    """Parse a flag for which 0 selects the default."""
+    return _number(texts, flag, 0) or int(SETTINGS[flag].default)
 
 
 def _switch(texts: Mapping[str, str], flag: str) -> bool:

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import yaml
 
-from shoal.etcd.configuration.table import FEATURE_GATES, SETTINGS, Support
+from shoal.etcd.configuration.table import FEATURE_GATES, GATE_GROUPS, SETTINGS, Support
 from shoal.parsing.text import read_text_file
 
 _EXPERIMENTAL: Final = "experimental-"
@@ -87,13 +87,17 @@ def _current(name: str) -> str:
 
 def _gates(text: str) -> dict[str, str]:
     """Convert the value of `--feature-gates` to a dictionary of the equivalent settings."""
+    defaults: dict[str, str] = {}
     settings = {}
     for gate in filter(None, text.replace(" ", "").split(",")):
         name, _, value = gate.partition("=")
         if not value and name in FEATURE_GATES:  # an unknown gate is only logged
             raise ConfigurationError(f"--feature-gates: {gate!r} must be NAME=true or NAME=false")
-        settings[FEATURE_GATES.get(name, f"feature-gates={name}")] = value
-    return settings
+        if value and name in GATE_GROUPS:
+            defaults |= {FEATURE_GATES[each]: value for each in GATE_GROUPS[name]}
+        else:
+            settings[FEATURE_GATES.get(name, f"feature-gates={name}")] = value
+    return defaults | settings
 
 
 def _variable(name: str) -> str:
@@ -147,13 +151,16 @@ def _file(path: str) -> dict[str, str]:
 _SECTIONS: Final = {
     "client-transport-security": ("", "client-cert-"),
     "peer-transport-security": ("peer-", "peer-cert-"),
+    "socket-options": ("socket-", "socket-"),
 }
 
 
 def _text(name: str, value: Any) -> str:
     """Convert a value from the file to a flag's string form; return "" if it is unset."""
-    if value is None:
+    if value is None or value == {}:
         return ""
+    if isinstance(value, float) and value.is_integer():  # Helm writes 8 GiB as 8.589934592e+09
+        value = int(value)
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, list):

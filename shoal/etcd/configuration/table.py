@@ -4,7 +4,7 @@ The parser, `--help` and the manual all use this table. A setting that 3.6 renam
 its new name, and is also accepted with the prefix `experimental-`.
 
 Source: etcd's documentation "Configuration options" and "Upgrade etcd from v3.5 to v3.6", and
-server/etcdmain/help.go.
+server/etcdmain/help.go, server/embed/config.go and server/features/etcd_features.go.
 """
 
 from __future__ import annotations
@@ -92,7 +92,8 @@ _WORKS: Final = {
         "a mismatch raises the alarm CORRUPT"
     ): "corrupt-check-time=0s compact-hash-check-enabled?=false compact-hash-check-time=1m",
     (
-        "each feature gate of etcd 3.6 is treated like the etcd 3.5 flag that the gate replaces"
+        "each feature gate of etcd 3.6 is treated like the flag that the gate replaces; "
+        "`AllAlpha` and `AllBeta` set the gates that are not listed"
     ): "feature-gates",
 }
 
@@ -103,7 +104,7 @@ _NO_EFFECT: Final = {
     (
         "the Raft log is always in the data directory, and the server keeps only the files needed "
         "for recovery"
-    ): "wal-dir max-snapshots max-wals snapshot-catchup-entries",
+    ): "wal-dir max-snapshots max-wals snapshot-catchup-entries snapshot-catch-up-entries",
     "there is no bbolt database; the keys are in memory": """
         backend-bbolt-freelist-type backend-batch-interval backend-batch-limit memory-mlock?
         compaction-batch-limit compaction-sleep-interval bootstrap-defrag-threshold-megabytes
@@ -120,6 +121,9 @@ _NO_EFFECT: Final = {
         "elections always use pre-vote, and their timing at startup cannot be changed"
     ): "pre-vote? initial-election-tick-advance?",
     "connections between servers have fixed timeouts": "raft-read-timeout raft-write-timeout",
+    "the operating system selects the source address of connections between servers": (
+        "set-member-localaddr?"
+    ),
     "listeners always have SO_REUSEADDR, and never share a port": (
         "socket-reuse-port? socket-reuse-address?"
     ),
@@ -127,6 +131,7 @@ _NO_EFFECT: Final = {
         "with https peer URLs, every peer must present a certificate signed by the trusted CA; "
         "the host names in the certificate are not checked"
     ): "peer-client-cert-auth? peer-skip-client-san-verification?",
+    "the host names in a client's certificate are never checked": "skip-client-san-verification?",
     "the server never connects to its own client port": "client-cert-file client-key-file",
     "the server generates no certificates": "self-signed-cert-validity",
     "the version 2 API is not served": """
@@ -152,9 +157,10 @@ _NO_EFFECT: Final = {
 }
 
 _REFUSED: Final = {
-    "list the servers in --initial-cluster instead": (
-        "discovery discovery-srv discovery-srv-name discovery-token discovery-endpoints"
-    ),
+    "list the servers in --initial-cluster instead": """
+        discovery discovery-srv discovery-srv-name discovery-token discovery-endpoints
+        discovery-config
+        """,
     "run `shoal store recover` on the data directory of one server instead": "force-new-cluster?",
     "the server generates no certificates, so supply certificate files": "auto-tls? peer-auto-tls?",
     (
@@ -184,8 +190,17 @@ FEATURE_GATES: Final = {
     "InitialCorruptCheck": "initial-corrupt-check",
     "LeaseCheckpoint": "enable-lease-checkpoint",
     "LeaseCheckpointPersist": "enable-lease-checkpoint-persist",
+    "SetMemberLocalAddr": "set-member-localaddr",
     "StopGRPCServiceOnDefrag": "stop-grpc-service-on-defrag",
     "TxnModeWriteWithSharedBuffer": "txn-mode-write-with-shared-buffer",
+}
+
+_BETA_GATES: Final = ("TxnModeWriteWithSharedBuffer",)
+
+#: The gates that set a default for several other gates.
+GATE_GROUPS: Final = {
+    "AllAlpha": tuple(gate for gate in FEATURE_GATES if gate not in _BETA_GATES),
+    "AllBeta": _BETA_GATES,
 }
 
 

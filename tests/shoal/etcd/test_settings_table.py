@@ -101,6 +101,59 @@ def test_a_file_may_have_empty_values_and_durations_in_nanoseconds(tmp_path):
         make_settings(read_settings([f"--config-file={file}"], {}))
 
 
+def test_a_file_may_have_socket_options_and_numbers_with_exponents(tmp_path):
+    file = tmp_path / "etcd.yml"
+    file.write_text(
+        "socket-options:\n  reuse-address: true\n  reuse-port: true\n"
+        "quota-backend-bytes: 8.589934592e+09\ndiscovery-config: {}\n"
+    )
+    settings = make_settings(read_settings([f"--config-file={file}"], {}))
+
+    assert settings.quota_backend_bytes == 8 << 30
+    assert ignored_flags(settings) == {"--socket-reuse-address", "--socket-reuse-port"}
+
+
+def ignored_flags(settings):
+    return {warning.split()[0] for warning in settings.warnings}
+
+
+@pytest.mark.parametrize(
+    ("gates", "interval", "ignored"),
+    [
+        ("AllAlpha=true", 60, "--set-member-localaddr"),
+        ("CompactHashCheck=false,AllAlpha=true", 0, "--initial-corrupt-check"),
+        ("AllBeta=true", 0, "--txn-mode-write-with-shared-buffer"),
+        ("SetMemberLocalAddr=true", 0, "--set-member-localaddr"),
+    ],
+)
+def test_a_group_of_feature_gates_sets_the_gates_that_are_not_listed(gates, interval, ignored):
+    settings = make_settings({"feature-gates": gates})
+
+    assert settings.corrupt_check_time == interval
+    assert ignored in ignored_flags(settings)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "is_logged"),
+    [
+        ("snapshot-count", "0", False),
+        ("auth-token-ttl", "0", False),
+        ("bcrypt-cost", "3", True),
+        ("bcrypt-cost", "32", True),
+    ],
+)
+def test_some_values_select_the_default_as_in_etcd(name, value, is_logged):
+    settings = make_settings({name: value})
+
+    assert attrs.evolve(settings, warnings=()) == make_settings({})
+    assert ignored_flags(settings) == ({f"--{name}"} if is_logged else set())
+
+
+def test_learners_can_be_forbidden_and_any_negative_quota_disables_the_quota():
+    assert make_settings({"max-learners": "0"}).learners_max == 0
+    assert make_settings({"quota-backend-bytes": "-2"}).quota_backend_bytes < 0
+
+
 @pytest.mark.interop
 @pytest.mark.skipif(not shutil.which("etcd"), reason="etcd is not installed")
 def test_the_table_has_every_flag_of_the_installed_etcd():

@@ -65,6 +65,16 @@ def ensemble(tmp_path):
     servers.kill(*servers.processes)
 
 
+def test_store_show_takes_the_data_directory_of_zoo_cfg(ensemble, tmp_path, capsys):
+    ensemble.start([1], [1])
+    with connect(ensemble.ports[1]) as client:
+        client.do(create("/kept"))
+    ensemble.kill(1)
+
+    assert main(["store", "show", str(tmp_path / "1")]) == 0
+    assert "server server.1" in capsys.readouterr().out
+
+
 def test_a_majority_bootstraps_and_an_observer_never_votes(ensemble):
     options = {"own_host": "127.0.1.1", "more": "quorumListenOnAllIPs=true"}
     ensemble.start([1, 2, 4], voters=[1, 2, 3], observers=[4], **options)
