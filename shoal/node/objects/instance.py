@@ -21,7 +21,7 @@ from shoal.node.objects.context import CURRENT, CommandContext
 from shoal.node.objects.definition import Method, ServerDefinition
 from shoal.node.objects.exceptions import encode_exception
 from shoal.node.objects.messages import Body
-from shoal.node.objects.state_codec import canonical
+from shoal.node.objects.state_codec import ConstructorError, canonical
 
 #: Maximum size in bytes of the encoded result of a command, and of a read.
 RESULT_BYTES_MAX: Final = 4 << 20
@@ -126,7 +126,10 @@ class Instance:
             if self._version:
                 self._value = definition.state.decode(self._version, self._encoded)
             else:
-                self._value = definition.cls()
+                self._value = definition.state.create()
+        except ConstructorError as error:
+            self.problem = str(error)
+            return
         except BaseException as error:  # noqa: BLE001 - the application's code may raise anything
             self.problem = f"the snapshot cannot be loaded: {error!r}"
             return

@@ -19,6 +19,7 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from itertools import islice
+from traceback import walk_tb
 from types import GenericAlias
 from typing import Any, ClassVar, Final, NamedTuple, get_args, get_origin, get_type_hints
 from zlib import crc32
@@ -97,6 +98,10 @@ class _Shape:
             self.item = arguments[0] if arguments else Any
             self.batch = GenericAlias(set if origin is set else list, (self.item,))
         self.keys = GenericAlias(set, (key,))
+
+
+class ConstructorError(Exception):
+    """The constructor of the application's class raised an exception."""
 
 
 class StateCodec:
@@ -182,6 +187,20 @@ class StateCodec:
                 subject = f"{self._cls.__name__}.{name or 'to_snapshot()'}"
                 raise TypeError(f"{subject} does not match its annotation: {error}") from None
 
+    def create(self) -> Any:
+        """Return an instance in its initial state.
+
+        Raises:
+            ConstructorError: The constructor failed. The message names the line that raised.
+        """
+        try:
+            return self._cls()
+        except BaseException as error:
+            *_, (frame, line) = walk_tb(error.__traceback__)
+            where = f"{frame.f_code.co_filename}:{line}"
+            text = f"the constructor {self._cls.__name__}() raised {error!r} at {where}"
+            raise ConstructorError(text) from error
+
     def decode(self, version: int, data: memoryview) -> Any:
         """Create an instance from the output of `encode`, migrating an older state if needed."""
         cls, frames = self._cls, _frames(data)
@@ -189,7 +208,7 @@ class StateCodec:
             raise ValueError(f"the snapshot has version {version}, and the class {self.version}")
         if version < self.version:
             frames = self._migrate(version, frames)
-        instance = None if self._is_custom else cls()
+        instance = None if self._is_custom else self.create()
         for _, raw in frames:
             name = _decoder(str).decode(raw)
             if name not in self._types:
@@ -201,7 +220,7 @@ class StateCodec:
                 return cls.from_snapshot(_read(frames, self._types[name]))
             value = _read(frames, self._types[name], getattr(instance, name, None))
             object.__setattr__(instance, name, value)
-        return cls() if instance is None else instance
+        return self.create() if instance is None else instance
 
     def _migrate(self, version: int, frames: _Frames) -> _Frames:
         if not hasattr(self._cls, "migrate_snapshot"):

@@ -264,6 +264,36 @@ def test_results_are_kept_across_a_snapshot_and_are_bounded(monkeypatch):
     assert (second.response((9, 2)), second.response((9, 3))) == (b"", messages.RETURNED + b"\x03")
 
 
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_a_failing_constructor_is_named_with_its_line(has_snapshot):
+    settings = {"limit": 3}
+
+    class Quota:
+        limit: int
+
+        def __init__(self):
+            self.limit = settings["limit"]
+
+        @shoal.writes
+        def lower(self) -> None:
+            self.limit -= 1
+
+    first, second = Instance(), Instance()
+    for each in (first, second):
+        each.define(ServerDefinition(Quota))
+    first.load()
+    header, pieces = first.save(set())
+    settings.clear()
+
+    if has_snapshot:
+        second.restore(header, memoryview(b"".join(pieces)))
+    else:
+        second.load()
+
+    where = f"{__file__}:{Quota.__init__.__code__.co_firstlineno + 1}"
+    assert second.problem == f"the constructor Quota() raised KeyError('limit') at {where}"
+
+
 def test_a_truncated_snapshot_is_rejected():
     with pytest.raises(CannotRestore, match="ends too early"):
         ObjectReplica().restore(b"\x01" + (1).to_bytes(8, "big") + (99).to_bytes(8, "big"))
