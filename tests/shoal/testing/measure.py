@@ -1,9 +1,9 @@
 """Run all programs with many seeds, and print what was found.
 
-PYTHONPATH=examples python -m tests.shoal.testing.measure wrong      until each mistake is found
-PYTHONPATH=examples python -m tests.shoal.testing.measure right --seeds 1000
+python -m tests.shoal.testing.measure wrong                 # until each planted bug is found
+python -m tests.shoal.testing.measure right --seeds 1000    # the corrected programs
 
-Names of programs behind it choose some of them. A line comes as soon as it is known.
+Further arguments select programs by name. Each result is printed as soon as it is known.
 """
 
 from __future__ import annotations

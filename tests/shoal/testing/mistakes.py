@@ -47,9 +47,9 @@ class Case:
 
     @property
     def name(self) -> str:
-        """The program's name; one of `examples` is a file."""
+        """The name of the program's function, or of its module if the function is `main`."""
         name = self.program.__name__
-        return self.program.__module__ if name == "main" else name
+        return self.program.__module__.rpartition(".")[2] if name == "main" else name
 
     def wrong(self) -> Program:
         """Return the program with its mistake."""
