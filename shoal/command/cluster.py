@@ -15,8 +15,9 @@ def main(arguments: Sequence[str], program: str) -> int:
     """Run the command; return the exit code."""
     parser = Parser(
         prog=program,
-        description="Run several members over real sockets. They are frozen, killed, restarted and "
-        "made to leave, in turn. A timeline shows which member detected each event, and how.",
+        description="Run several members over real sockets. The command pauses, kills and restarts "
+        "members, and makes members leave. A timeline shows which member detected each "
+        "event, and how.",
     )
     add = parser.add_argument
     add("--members", type=count, default=5, metavar="N", help="how many members to run (default 5)")
@@ -26,21 +27,22 @@ def main(arguments: Sequence[str], program: str) -> int:
         action="append",
         default=[],
         metavar="HOST:PORT",
-        help="a member of an existing pool; may be repeated",
+        help="join the existing cluster of the member at this address; may be repeated",
     )
     add(
         "--pool",
         choices=("serf", "memberlist"),
         default="serf",
-        help="what the members of that pool run: Serf, or plain memberlist",
+        help="protocol of the cluster to join: Serf, or plain memberlist (default serf)",
     )
-    add("--key", type=secret, metavar="BASE64", help="encrypt with this key")
+    add("--key", type=secret, metavar="BASE64", help="encrypt gossip with this key")
     add(
         "--bind",
         type=bind_address,
         default=("127.0.0.1", 0),
         metavar="HOST[:PORT]",
-        help="address to bind (default: 127.0.0.1, free ports); members use the ports from PORT on",
+        help="address to bind (default: 127.0.0.1, free ports); members use consecutive ports, "
+        "starting at PORT",
     )
     add("--name", default="shoal", help="members are called NAME-1, NAME-2, ... (default shoal)")
     add(
@@ -73,6 +75,9 @@ def check(options: argparse.Namespace, parser: Parser) -> None:
     """Validate combinations of arguments, and arguments that have no argparse type."""
     last_port = options.bind[1] + options.members - 1
     if last_port > 65535:
-        parser.error(f"argument --bind: the last member would have port {last_port}")
+        parser.error(
+            f"argument --bind: the last member would have port {last_port}, but the maximum is "
+            "65535"
+        )
     if not options.name or len(options.name.encode()) > 100:
         parser.error("argument --name: must be 1 to 100 bytes")

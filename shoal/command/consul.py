@@ -16,6 +16,6 @@ def main(arguments: Sequence[str], program: str) -> int:
         if (missing.name or "shoal").startswith("shoal"):
             raise
         raise CannotStart(
-            f"{missing.name} is missing: install Shoal with the extra 'consul', "
-            "in a checkout by: pip install '.[consul]'"
+            f"the module {missing.name} is missing: install Shoal with the extra 'consul' (in a "
+            "checkout: pip install '.[consul]')"
         ) from missing

@@ -18,17 +18,29 @@ def main(arguments: Sequence[str], program: str) -> int:
     """Run the command; return the exit code."""
     parser = Parser(
         prog=program,
-        description="Every node pings one other in each round, and moves its coordinate a little. "
-        "Then the distance between two coordinates estimates the round trip, also for pairs that "
-        "never pinged each other. The table compares the default profile with Serf's.",
+        description="Simulate Vivaldi network coordinates. In each round, every node pings one "
+        "other node and adjusts its coordinate. The distance between two coordinates estimates the "
+        "round-trip time, even for nodes that never pinged each other. The table compares "
+        "the default profile with Serf's.",
     )
     add = parser.add_argument
-    add("--matrix", type=Path, metavar="FILE", help="a square matrix of measured round trips")
-    add("--unit", choices=UNITS, help="unit of the matrix (default ms)")
-    add("--nodes", type=int, default=120, metavar="N", help="size of the model (default 120)")
+    add("--matrix", type=Path, metavar="FILE", help="a square matrix of measured round-trip times")
+    add("--unit", choices=UNITS, help="time unit of the values in the matrix (default ms)")
+    add(
+        "--nodes",
+        type=int,
+        default=120,
+        metavar="N",
+        help="number of nodes in the synthetic network (default 120)",
+    )
     add("--rounds", type=int, default=300, metavar="N", help="pings per node (default 300)")
     add("--seed", type=int, default=1, metavar="N", help="seed of the random pings (default 1)")
-    add("--picture", type=Path, metavar="FILE", help="draw a map; needs the extra `examples`")
+    add(
+        "--picture",
+        type=Path,
+        metavar="FILE",
+        help="write a plot of the coordinates to this file; needs the extra `examples`",
+    )
     return play(parser.parse_args(arguments), parser)
 
 
@@ -87,6 +99,6 @@ def latencies(
     except OSError as error:
         parser.error(f"can't read {options.matrix}: {error.strerror}")
     except ValueError as error:
-        hint = " (here: --unit)" if "unit=" in str(error) else ""
+        hint = " (on the command line, use --unit)" if "unit=" in str(error) else ""
         parser.error(f"{options.matrix}: {error}{hint}")
     return matrix, matrix

@@ -15,7 +15,7 @@ def main(arguments: Sequence[str], program: str) -> int:
         if (missing.name or "shoal").startswith("shoal"):
             raise
         raise CannotStart(
-            f"{missing.name} is missing: install Shoal with the extra 'etcd', "
-            "in a checkout by: pip install '.[etcd]'"
+            f"the module {missing.name} is missing: install Shoal with the extra 'etcd' (in a "
+            "checkout: pip install '.[etcd]')"
         ) from missing
     return run_command(arguments, program)

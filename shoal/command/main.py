@@ -27,7 +27,7 @@ COMMANDS = {
     "consul": "run a Consul agent, or use one",
     "etcd": "run an etcd-compatible server, with etcd's own flags",
     "zookeeper": "run a ZooKeeper-compatible server, configured by zoo.cfg",
-    "coordinates": "show how members estimate round trips, on a model or a matrix",
+    "coordinates": "simulate how network coordinates estimate round-trip times",
     "visualise": "write an HTML page that replays a scenario or your own records",
 }
 

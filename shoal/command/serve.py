@@ -112,14 +112,14 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         type=text,
         default="127.0.0.1:7946",
         metavar="HOST:PORT",
-        help="the gossip address (default 127.0.0.1:7946); the store is on the same host",
+        help="the gossip address (default 127.0.0.1:7946); the store listens on the same host",
     )
     add(
         "--store-port",
         type=natural,
         default=0,
         metavar="PORT",
-        help="the port of the store (default: a free port, which others learn by gossip)",
+        help="the port of the store (default: a free port, advertised by gossip)",
     )
     add(
         "--advertise-store-port",
@@ -140,7 +140,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="HOST:PORT",
-        help="a member of the cluster, by address or name; may be repeated",
+        help="IP address or host name of a member to join; may be repeated",
     )
     add(
         "--expect",
@@ -175,15 +175,16 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         "--election-timeout",
         type=seconds,
         metavar="SECONDS",
-        help="how long a leader may be silent before an election; the same on all servers "
-        "(default 1)",
+        help="time without a heartbeat from the leader before an election starts; use the same "
+        "value on every server (default 1)",
     )
     add(
         "--metrics",
         type=text,
         metavar="HOST:PORT",
-        help="serve http://HOST:PORT/metrics for Prometheus, and /ready for supervisors: 200 once "
-        "the store is usable and this server is a voter, 503 before",
+        help="serve http://HOST:PORT/metrics for Prometheus, and /ready for readiness checks; "
+        "/ready returns 503 until the store is usable and this server is a voter, and then "
+        "200",
     )
     add(
         "--profile",
@@ -265,7 +266,9 @@ def places(node: NodeCore) -> str:
     machine = node.machine
     assert machine.store is not None
     store = machine.servers[machine.store.raft.id].address
-    return f"listens on {format_address(node.address)}; the store, on {format_address(store)}"
+    return (
+        f"listens on {format_address(node.address)}; the store listens on {format_address(store)}"
+    )
 
 
 def status(node: NodeCore, expect: int) -> str:

@@ -15,9 +15,10 @@ COMMANDS = {
 }
 
 ABOUT = {
-    "show": "Verify the data directory of a stopped server, and print its last log entry. Of "
-    "several directories, the newest has the highest term, and among equal terms the highest "
-    "entry. Nothing is changed. The exit code is 1 if the directory is damaged.",
+    "show": "Verify the data directory of a stopped server, and print its last log entry. To find "
+    "the newest of several directories, compare the terms of their last entries, and then "
+    "the indexes. The command does not modify the directory. The exit code is 1 if the "
+    "directory is damaged.",
     "recover": "Recover the store from one server's data directory, after a majority of the "
     "servers is permanently lost. Stop all remaining servers, and choose the newest directory. Its "
     "server becomes the only voter of a new cluster. Writes that only other servers had are lost. "
@@ -75,8 +76,8 @@ def _recover(directory: Path, *, accept_data_loss: bool) -> int:
         print(f"The damaged files are kept in {directory / 'store.damaged-*'}.")
     print("Revisions and fencing tokens will continue above those of the lost cluster.")
     print(
-        "Start this server as before. Start the other servers with empty directories: they copy "
-        "the store."
+        "Start this server as before. Start the other servers with empty directories; they will "
+        "replicate the store from this server."
     )
     return 0
 

@@ -28,7 +28,12 @@ def main(arguments: Sequence[str], program: str) -> int:
         epilog=f"scenarios:\n{listed}\n  {'all':{width}}  all scenarios, on one page",
     )
     add = parser.add_argument
-    add("what", nargs="+", metavar="SCENARIO|FILE", help="a scenario, or files of records")
+    add(
+        "what",
+        nargs="+",
+        metavar="SCENARIO|FILE",
+        help="a scenario's name, or files of trace records (JSON lines)",
+    )
     add("--seed", type=natural, default=1, metavar="N", help="seed of the run (default 1)")
     add("--nodes", type=_nodes, metavar="N", help="number of nodes, 3 to 200")
     add("--output", "-o", type=Path, metavar="FILE", help="the output file (default SCENARIO.html)")

@@ -102,7 +102,9 @@ class Resource:
         if is_block and self._is_exclusive and self.timeout is None:
             for each in tuple(self._holds):
                 if each.owner == owner and each.is_block and each.is_held:
-                    raise RuntimeError(f"{self.label} is not reentrant: the caller holds it")
+                    raise RuntimeError(
+                        f"{self.label} is not reentrant: the caller already holds it"
+                    )
         return Acquisition(self, owner, is_block=is_block)
 
     def add(self, acquisition: Acquisition) -> None:

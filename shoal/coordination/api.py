@@ -186,5 +186,5 @@ class CoordinationAPI(KeyValueAPI):
             OutcomeUnknown: The counter may or may not have been incremented.
         """
         if type(by) is not int:
-            raise TypeError(f"by must be a whole number, not {by!r}")
+            raise TypeError(f"the increment `by` must be a whole number, not {by!r}")
         return await increment(self._backend, check_name("counter", key), by)

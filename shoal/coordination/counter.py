@@ -37,7 +37,7 @@ def added(value: bytes | None, by: int) -> bytes:
         raise ValueError(f"the value of the counter is not a whole number: {value[:40]!r}")
     total = int(value or 0) + by
     if not -(2**63) <= total < 2**63:
-        raise ValueError("the counter would not fit into 64 bits")
+        raise ValueError(f"the counter's new value {total} does not fit into 64 bits (signed)")
     return b"%d" % total
 
 

@@ -92,7 +92,9 @@ def holding(hold: HoldState) -> Check:
     A write with this condition is never applied after the next holder has acquired the lock.
     """
     if not isinstance(hold, HoldState):
-        raise TypeError(f"expected the hold that a `with` block yields, not {type(hold).__name__}")
+        raise TypeError(
+            f"expected the object that `with lock as hold` yields, not {type(hold).__name__}"
+        )
     claim = hold._acquisition.claim  # noqa: SLF001 - same package
     assert claim is not None
     return claim.proof()

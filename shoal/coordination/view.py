@@ -219,7 +219,7 @@ class Cache(Mapping[str, _T]):
             return None
         if follower.stopped.is_set:
             why = "its node has stopped" if follower.has_failed else "its `with` block has exited"
-            raise NotRunning(f"the view of {self._prefix!r} no longer changes: {why}")
+            raise NotRunning(f"the view of {self._prefix!r} is no longer updated: {why}")
         return changed
 
     def _versioned(self) -> tuple[Mapping[str, _T], int]:

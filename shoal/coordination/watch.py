@@ -124,7 +124,10 @@ class Watch(Feed[Event, Position | None]):
                 return await store.changes(self._selection, state, WATCH_TIME)
             assert self._after is not None
             if (revision := await store.revision()) < self._after:
-                text = f"revision {self._after} is not from this store, which is at {revision}"
+                text = (
+                    f"revision {self._after} is not from this store, whose current revision is "
+                    f"only {revision}"
+                )
                 raise WatchLost(text)
             return (), store.position(self._after)
         return (), state

@@ -63,7 +63,10 @@ async def serve(options: argparse.Namespace) -> None:
     """Run one server until it is killed or, with `--with-parent`, its standard input closes."""
     logging.basicConfig(stream=sys.stdout, format="%(message)s", level=logging.INFO)
     if any(options.directory.glob("*.wal")):
-        text = f"{options.directory} is of an earlier release, and only that one can serve it"
+        text = (
+            f"{options.directory} was written by an earlier release in a format that this release "
+            "cannot read"
+        )
         raise shoal.CannotStart(text)
     addresses = {name: format_address(address) for name, address in options.peers.items()}
     server = Server(
@@ -223,7 +226,7 @@ async def demonstrate(directory: Path, seed: int, script: str) -> int:
         async with asyncio.timeout(LIMIT), node:
             await play(processes, load, node, seed, say)
     except (shoal.ShoalError, TimeoutError) as failure:
-        say(f"FAILED: {failure or f'not over after {LIMIT:.0f} s'}")
+        say(f"FAILED: {failure or f'not finished after {LIMIT:.0f} s'}")
         return 1
     finally:
         for process in processes.values():
@@ -253,21 +256,24 @@ async def play(
 
     await reach(ACT)
     leader = next(s["leader"] for s in await states(node) if s["leader"])
-    say(f"--- {load.done} operations answered; kill -9 of the leader {leader}, under load")
+    say(f"--- {load.done} operations completed; kill -9 of the leader {leader}, under load")
     load.written_at, load.longest_gap = time.monotonic(), 0.0
     await processes[leader].kill()
     await reach(load.done + ACT, len(SERVERS) - 1)
-    say(f"    longest time without an answered write since: {load.longest_gap:.2f} s")
-    say(f"--- {load.done} operations answered; {leader} starts again, from its log")
+    say(f"    longest time without a completed write since the kill: {load.longest_gap:.2f} s")
+    say(f"--- {load.done} operations completed; {leader} starts again, from its log")
     await processes[leader].start()
     await reach(load.done + ACT)
-    say(f"--- {load.done} operations answered; kill -9 of all three, and all start again")
+    say(f"--- {load.done} operations completed; kill -9 of all three, and all start again")
     await asyncio.gather(*(process.kill() for process in processes.values()))
     await asyncio.gather(*(process.start() for process in processes.values()))
     await reach(load.done + ACT // 2)
     load.is_over = True
     await clients
-    say(f"--- {load.done} operations answered, {load.unknown} never; the clients are done")
+    say(
+        f"--- {load.done} operations completed, {load.unknown} with unknown outcome; the clients "
+        "are done"
+    )
     while True:
         found = await states(node)
         if len(found) == len(SERVERS) and len({state["applied"] for state in found}) == 1:
@@ -275,7 +281,7 @@ async def play(
         await asyncio.sleep(0.05)
     if len({state["digest"] for state in found}) > 1:
         raise shoal.ShoalError("the states of the servers differ")
-    say(f"    all three are in one state, at entry {found[0]['applied']}")
+    say(f"    all three servers have the same state, at log index {found[0]['applied']}")
 
 
 async def states(node: shoal.Node) -> list[dict[str, Any]]:

@@ -90,7 +90,7 @@ def bind(host: str, port: int = 0) -> tuple[socket.socket, socket.socket]:
                 raise
         else:
             return udp, tcp
-    raise AssertionError("the loop returns or raises")
+    raise AssertionError("unreachable: the last attempt to bind returns or raises")
 
 
 def find_own(host: str, port: int) -> tuple[socket.AddressFamily, tuple[Any, ...]]:

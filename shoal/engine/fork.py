@@ -50,4 +50,7 @@ class ProcessBound:
 
     def __reduce__(self) -> NoReturn:
         name = type(self).__name__
-        raise TypeError(f"a {name} belongs to its process: start another one in the other process")
+        raise TypeError(
+            f"a {name} belongs to its process and cannot be pickled: create a separate {name} in "
+            "the other process"
+        )

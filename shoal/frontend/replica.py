@@ -77,7 +77,10 @@ class FrontendReplica(Replica):
         if kind in (RequestKind.WAIT, RequestKind.WATCH) or (
             payload and not payload.startswith(REQUEST)
         ):
-            return Refused("this server has another protocol: use its port for clients")
+            return Refused(
+                "this server serves another protocol (etcd or ZooKeeper), not Shoal's store API: "
+                "connect to its client port with a client of that protocol"
+            )
         return None
 
     def apply(self, index: int, payload: bytes) -> Answer | None:

@@ -93,7 +93,9 @@ class ReloadingContext(ssl.SSLContext):
             try:
                 self._current = self._build()
             except ShoalError as error:
-                LOGGER.warning("the previous TLS files stay in use: %s", error)
+                LOGGER.warning(
+                    "cannot reload the TLS files, so the previous TLS files stay in use: %s", error
+                )
             else:
                 LOGGER.info("reloaded the TLS files")
         return self._current.wrap_bio(*args, **options)

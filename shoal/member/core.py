@@ -108,7 +108,9 @@ class MemberCore(Running):
         self._log = MemberLogger(name, LOGGER)
         self._discovery = Discovery(self, seeds, advertised, self._log)
         # The reason why calls fail; None while the member runs.
-        self._ended: NotRunning | None = NotRunning("it was not started: use `async with`")
+        self._ended: NotRunning | None = NotRunning(
+            "the member or node was not started: use `async with`"
+        )
         self._is_starting = self._is_start_aborted = False
         self._changed = asyncio.Event()
         # A weak set, so that a stream that the program no longer references receives no more
@@ -193,7 +195,7 @@ class MemberCore(Running):
         """
         if len(self.members) < count:
             here = ", ".join(sorted(member.name for member in self.members))
-            self._log.log(logging.INFO, f"waits for {count} members; present: {here}")
+            self._log.log(logging.INFO, f"waiting for {count} members; current members: {here}")
         while len(self.members) < count:
             await self._changed.wait()
 
@@ -329,7 +331,7 @@ class MemberCore(Running):
     async def close(self) -> None:
         """Close immediately, without notifying other members. A second call does nothing."""
         self._handle_outputs()
-        self._end(NotRunning("the member has left"), wanted=True)
+        self._end(NotRunning("the member has left the cluster"), wanted=True)
         self._discovery.stop()
         await self._halt()
 
@@ -412,7 +414,9 @@ class MemberCore(Running):
                 if not isinstance(refusal.__cause__, QueueFull):
                     raise
                 if not waits:
-                    text = f"waits to fire {name}: too many events are queued for gossip"
+                    text = (
+                        f"waiting to fire the event {name}: too many events are queued for gossip"
+                    )
                     self._log.complain("", "events", text, logging.INFO)
                 waits = True
                 await asyncio.sleep(self._gossip.gossip_interval)

@@ -116,8 +116,8 @@ def explained(address: Address, key: bytes | None, patience: float) -> Iterator[
 
 
 def _guess(key: bytes | None) -> str:
-    other = "a key" if key is None else "another key, or none"
-    return f"it is not a member, or its cluster has {other}"
+    other = "requires an encryption key" if key is None else "uses another key, or none"
+    return f"the peer is not a member, or its cluster {other}"
 
 
 async def list_remote_members(

@@ -47,7 +47,7 @@ WORDS = {
     Change.LEAVE: "has left",
     Change.FAILED: "has failed",
     Change.UPDATE: "has new tags",
-    Change.REAP: "is forgotten",
+    Change.REAP: "was removed from the member list",
 }
 
 
@@ -140,9 +140,9 @@ class MemberLogger(Journal):
                 text = f"rejected the member list of {format_address(source)}: {reason}"
                 self.complain(source[0], reason, text)
             case WrongPool(reason):
-                self.complain("", reason, f"not joined: {reason}")
+                self.complain("", reason, f"did not join the cluster: {reason}")
             case PayloadRejected(source, reason, detail):
-                self.complain(str(source), reason, f"dropped a payload: {reason} {detail}")
+                self.complain(str(source), reason, f"dropped a Serf message: {reason} {detail}")
             case NameConflictSeen(name, address, other):
                 first, second = format_address(address), format_address(other)
                 text = f"{first} and {second} both use the name {name}"

@@ -28,18 +28,27 @@ def member_metrics(machine: SerfAgent) -> Iterator[Family]:
     traffic = {"sent": gossip.packets_sent, "received": gossip.packets_received}
     sizes = {"sent": gossip.bytes_sent, "received": gossip.bytes_received}
     yield gauge(
-        "shoal_members", "Members by state.", {name: states[name] for name in _STATES}, "state"
+        "shoal_members",
+        "Number of known members, by state.",
+        {name: states[name] for name in _STATES},
+        "state",
     )
     yield counter("shoal_members_failed_total", "Member failures detected.", events.member_failed)
     yield counter(
-        "shoal_members_flapped_total", "Rejoins soon after a failure.", events.member_flap
+        "shoal_members_flapped_total",
+        "Times that a member rejoined soon after it was declared failed.",
+        events.member_flap,
     )
-    yield counter("shoal_probes_total", "Members that were probed.", gossip.probes)
+    yield counter("shoal_probes_total", "Failure detection probes started.", gossip.probes)
     yield counter("shoal_probes_failed_total", "Probes without a response.", gossip.probes_failed)
     yield counter(
-        "shoal_refutations_total", "Suspect or dead messages refuted.", gossip.refutations
+        "shoal_refutations_total",
+        "Suspect or dead messages about this member that it refuted.",
+        gossip.refutations,
     )
     yield gauge("shoal_health_score", "Local health score; 0 is healthy.", membership.health)
     yield gauge("shoal_queue_length", "Messages queued for gossip.", queues, "queue")
-    yield counter("shoal_packets_total", "Gossip packets.", traffic, "direction")
-    yield counter("shoal_packet_bytes_total", "Bytes of gossip packets.", sizes, "direction")
+    yield counter("shoal_packets_total", "Gossip packets sent and received.", traffic, "direction")
+    yield counter(
+        "shoal_packet_bytes_total", "Bytes of gossip packets sent and received.", sizes, "direction"
+    )

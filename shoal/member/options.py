@@ -112,7 +112,7 @@ def check_port(argument: str, port: int) -> int:
     if type(port) is not int:
         raise TypeError(f"{argument} must be a whole number, not {port!r}")
     if not 0 <= port < 65536:
-        raise ValueError(f"choose {argument}= from 0 to 65535, not {port}")
+        raise ValueError(f"{argument}= must be a port from 0 to 65535, not {port}")
     return port
 
 

@@ -1,4 +1,4 @@
-# Alerts for Prometheus (`rule_files`), for nodes of Shoal and for agents of its Consul alike.
+# Alerts for Prometheus (`rule_files`), for both Shoal nodes and Shoal's Consul agents.
 groups:
   - name: shoal
     rules:
@@ -9,7 +9,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: no server leads, so that nothing can be written"
+          summary: "{{ $labels.job }}: the cluster has no leader, so writes fail"
 
       - alert: NoServerMayFail
         expr: >
@@ -21,7 +21,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: if one more server fails, the store stops"
+          summary: "{{ $labels.job }}: the cluster will lose its quorum if one more server fails"
 
       - alert: MembersFail
         expr: >
@@ -29,7 +29,7 @@ groups:
           or max by (job) (increase(consul_serf_member_failed[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: members failed in the last ten minutes"
+          summary: "{{ $labels.job }}: at least one member failed in the last ten minutes"
 
       - alert: LeadersChange
         expr: >
@@ -37,7 +37,7 @@ groups:
           or sum by (job) (increase(consul_raft_state_leader[15m])) > 2
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: leaders change often; look at disks, processors and the network"
+          summary: "{{ $labels.job }}: more than two leader changes in 15 minutes; check disks, CPU and network"
 
       - alert: SlowDisk
         expr: >
@@ -46,4 +46,4 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: its disk takes more than 0.1 s to sync, which delays all writes"
+          summary: "{{ $labels.instance }}: the p99 disk sync latency exceeds 0.1 s, which can delay writes"

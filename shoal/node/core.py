@@ -225,7 +225,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         failure = self._discovery.failure
         if not failure:
             return ""
-        key = "with the same key=" if self._key else "or does the cluster encrypt and need key="
+        key = "with the same key=" if self._key else "and does its cluster need key= for encryption"
         return f"{failure}; is a member running there, {key}?"
 
     @property
@@ -498,9 +498,7 @@ class NodeCore(CoordinationAPI, MemberCore):
                 LOGGER.error(text, self.name, name, cluster)
             case DirectoryCopied(name, was_first):
                 text = "%s: %s runs on a copy of this data directory, so this server %s serve: %s"
-                advice = (
-                    "stop one of the two servers, and restart that server with an empty directory"
-                )
+                advice = "stop one of the two servers, and restart it with an empty directory"
                 how = "can no longer" if was_first else "can't"
                 LOGGER.error(text, self.name, name, how, advice)
             case BootstrapStuck(missing):

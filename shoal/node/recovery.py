@@ -126,7 +126,11 @@ def _read(files: Files, path: Path) -> tuple[LogSummary, Stored]:
     if not summary.index and (earlier := damaged_directories(path)):
         with closing(Directory(earlier[-1])) as damaged:
             summary, stored = _summarise(damaged, earlier[-1])
-        summary = evolve(summary, damage=summary.damage or f"the data is in {earlier[-1]}")
+        summary = evolve(
+            summary,
+            damage=summary.damage
+            or f"the log is empty, and the server's damaged files were moved to {earlier[-1]}",
+        )
     if not summary.cluster and not summary.damage:
         raise CannotStart(f"the server of {path.parent} was never in a cluster: it has no data")
     return summary, stored

@@ -169,7 +169,7 @@ def _login(url: Url, user: str | None, password: str | None) -> tuple[str, str] 
     if user is None and password is None:
         return None
     if not user or password is None:
-        raise ValueError("a user needs a password, and a password needs a user")
+        raise ValueError("user and password must be given together")
     if not isinstance(user, str) or not isinstance(password, str):
         raise TypeError("user and password must be strings")
     return user, password

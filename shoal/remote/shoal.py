@@ -151,8 +151,8 @@ class ShoalServers(ShoalStore, RemoteStore):
             return error
         if not found:
             return Unreachable(
-                f"no member that {format_address(address)} knows is a server of a store: "
-                "start one by `shoal serve`, or as a `shoal.Node` with a directory"
+                f"the cluster of {format_address(address)} has no known server of a store: start "
+                "a server with `shoal serve`, or as a `shoal.Node` with a directory"
             )
         # A partitioned member may have forgotten other servers, and one of them may be the leader
         # by now.

@@ -102,7 +102,10 @@ class SerfAgent(Routing):
     ) -> None:
         super().__init__(now, keyring, stores_keys=stores_keys)
         if address in (None, (name, 0)) and hears is not _accept_all:
-            raise ValueError("hears= filters IP addresses: use accept= to filter names")
+            raise ValueError(
+                "hears= filters IP addresses, but this member is addressed by name: use accept= "
+                "to filter names"
+            )
         if events is None:
             interval = config.gossip_interval or DEFAULT_CONFIG.gossip_interval
             events = serfevents.Config(gossip_interval=interval)

@@ -33,7 +33,7 @@ DEFAULT_PORT = 7946
 PROTOCOLS = range(2, 6)
 
 _MDNS = "multicast DNS is not implemented: use `-join` or `-retry-join`"
-_OUTPUT = "redirect the agent's output where you start it"
+_OUTPUT = "redirect the agent's output in the shell or the service manager"
 
 #: The Serf flags and configuration keys that are not implemented, each with an alternative. One
 #: entry covers all flags that begin with `-mdns`.
@@ -84,38 +84,51 @@ class Options:
     node_name: str = _flag(
         "node",
         Factory(socket.gethostname),
-        "node name, unique in the cluster (the host name)",
+        "node name, unique in the cluster (default: the host name)",
     )
     # Serf's default.
-    bind: str = _flag("bind", "0.0.0.0", "address to listen on (0.0.0.0:7946)")  # noqa: S104
+    bind: str = _flag("bind", "0.0.0.0", "address to listen on (default 0.0.0.0:7946)")  # noqa: S104
     advertise: str = _flag("advertise", "", "address to advertise to others")
     start_join: tuple[str, ...] = _flag(
-        "join", (), "address to join at startup, or exit; repeatable"
+        "join", (), "address to join at startup; exits if the join fails; repeatable"
     )
     replay_on_join: bool = _flag("replay", False, "replay user events from before the join")
     retry_join: tuple[str, ...] = _flag(
         "retry-join", (), "like -join, but retried on failure; repeatable"
     )
-    retry_interval: float = _flag("retry-interval", 30.0, "time between join attempts (30s)")
-    retry_max_attempts: int = _flag("retry-max", 0, "maximum retries, 0 for no limit (0)")
+    retry_interval: float = _flag(
+        "retry-interval", 30.0, "time between join attempts (default 30s)"
+    )
+    retry_max_attempts: int = _flag(
+        "retry-max", 0, "maximum join retries; 0 for no limit (default 0)"
+    )
     role: str = _flag("role", "", "old form of -tag role=...")
     tags: dict[str, str] = _flag("tag", Factory(dict), "node tag as key=value; repeatable")  # noqa: RUF009
     tags_file: str = _flag("tags-file", "", "file that persists tags across restarts")
     encrypt_key: str = _flag("encrypt", "", "encrypt with this key, in base64")
     keyring_file: str = _flag("keyring-file", "", "file that persists the encryption keys")
     rpc_addr: str = _flag(
-        "rpc-addr", "127.0.0.1:7373", "address of the RPC listener (127.0.0.1:7373)"
+        "rpc-addr", "127.0.0.1:7373", "address of the RPC listener (default 127.0.0.1:7373)"
     )
     rpc_auth: str = _flag("rpc-auth", "", "the key that RPC clients must send")
     event_handlers: tuple[str, ...] = _flag(
-        "event-handler", (), "[type[:name],...=]script; repeatable", values.read_texts
+        "event-handler",
+        (),
+        "script to run on events: [type[:name],...=]script; repeatable",
+        values.read_texts,
     )
-    snapshot_path: str = _flag("snapshot", "", "file to recover from after a restart")
+    snapshot_path: str = _flag(
+        "snapshot", "", "file that saves the members, to rejoin after a restart"
+    )
     rejoin_after_leave: bool = _flag("rejoin", False, "rejoin even after a leave")
-    profile: str = _flag("profile", "lan", "timing: lan, wan or local (lan)", values.read_word)
-    protocol: int = _flag("protocol", 5, "version of Serf's protocol to use (5)")
-    log_level: str = _flag("log-level", "INFO", "minimum log level (info)", values.read_level)
-    broadcast_timeout: float = _flag("broadcast-timeout", 5.0, "broadcast timeout (5s)")
+    profile: str = _flag(
+        "profile", "lan", "timing profile: lan, wan or local (default lan)", values.read_word
+    )
+    protocol: int = _flag("protocol", 5, "version of Serf's protocol to use (default 5)")
+    log_level: str = _flag(
+        "log-level", "INFO", "minimum log level (default info)", values.read_level
+    )
+    broadcast_timeout: float = _flag("broadcast-timeout", 5.0, "broadcast timeout (default 5s)")
     leave_on_terminate: bool = False
     skip_leave_on_interrupt: bool = False
     disable_coordinates: bool = False
@@ -186,7 +199,7 @@ _BOOLEAN_FLAGS = {s.flag for s in SETTINGS if s.read is values.read_flag} | {"di
 _OTHER_FLAGS = {
     "disable-compression": "send packets and streams uncompressed",
     "config-file": "read settings from a JSON file; repeatable",
-    "config-dir": "read settings from the .json files of a folder",
+    "config-dir": "read settings from the .json files of a directory",
 }
 
 # --- reading ---------------------------------------------------------------------------------
@@ -312,8 +325,8 @@ def _check(options: Options) -> None:
             raise OptionError(f"-{flag}: {error}") from None
     if options.validate_node_names and not is_valid_name(options.node_name):
         raise OptionError(
-            f"Node name '{options.node_name}' is invalid: "
-            "at most 128 letters, digits, dashes and dots"
+            f"Node name '{options.node_name}' is invalid: use at most 128 letters, digits, dashes "
+            "and dots"
         )
     if options.profile not in ("lan", "wan", "local"):
         raise OptionError(f"Unknown profile: {options.profile}: choose lan, wan or local")
@@ -334,7 +347,9 @@ def doubts(options: Options) -> list[str]:
             text = f"an empty address of {setting.key} (-{setting.flag}) is ignored"
             found.append(f"{text}: is an environment variable unset?")
         elif read is values.read_count and isinstance(value, bool):
-            found.append(f"{setting.key} is {str(value).lower()}, which counts as {value:d}")
+            found.append(
+                f"{setting.key} is {str(value).lower()}, but a number is expected: using {value:d}"
+            )
     return found
 
 

@@ -34,5 +34,5 @@ def refusal(tags: Mapping[str, str], others: Iterable[Node]) -> str | None:
         centre = theirs.get("dc")
         if theirs.get("role") == "consul" and centre != tags["dc"]:
             server = f"{other.name} is a Consul server of the data centre {centre!r}"
-            return f"{server}, but our tag dc is {tags['dc']!r}"
+            return f"{server}, but this member's tag dc is {tags['dc']!r}"
     return None

@@ -48,7 +48,7 @@ def _typed(value: object, name: str, kind: type[_T]) -> _T:
 def _decoded(value: object) -> str:
     """Decode a string, preserving invalid UTF-8, because names in Serf are arbitrary bytes."""
     if not isinstance(value, bytes):
-        raise BadRequest(f"a {type(value).__name__} instead of text")
+        raise BadRequest(f"expected a string, not {type(value).__name__}")
     return value.decode("utf-8", "surrogateescape")
 
 
@@ -78,7 +78,7 @@ def _number(low: int, high: int) -> Read:
     def read(value: object, name: str) -> int:
         number = _typed(value, name, int)
         if not low <= number <= high:
-            raise BadRequest(f"{name} is not within {low} to {high}")
+            raise BadRequest(f"{name} must be from {low} to {high}, not {number}")
         return number
 
     return read
@@ -132,6 +132,6 @@ def read_fields(value: object, fields: Mapping[str, Read]) -> dict[str, Any]:
         BadRequest: The value is not a map, or a field has an invalid value.
     """
     if not isinstance(value, dict) and value is not None:
-        raise BadRequest(f"a {type(value).__name__} instead of fields")
+        raise BadRequest(f"expected a map of fields, not {type(value).__name__}")
     given: dict[object, object] = value or {}
     return {name: read(given.get(name.encode()), name) for name, read in fields.items()}

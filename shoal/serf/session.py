@@ -271,7 +271,7 @@ def check_begun(value: bytearray) -> None:
     width = _COUNT_WIDTHS.get(value[0], 0) if value else 0
     count = int.from_bytes(value[1 : 1 + width], "big")
     if count > ELEMENTS_MAX:
-        raise ValueError(f"{count} elements exceed {ELEMENTS_MAX}")
+        raise ValueError(f"an array or map has {count} elements, but the limit is {ELEMENTS_MAX}")
 
 
 def encoded(text: str) -> bytes:

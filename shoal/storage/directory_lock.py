@@ -55,7 +55,10 @@ class DirectoryLock:
             os.close(self._file)
             if _held.get(self._key) == os.getpid():
                 text = f"{path} is in use by this process: close the node that uses it, then retry"
-                text = f"{text}; if that node is lost, as in a notebook, restart the process"
+                text = (
+                    f"{text}; if no reference to that node remains, as can happen in a notebook, "
+                    "restart the process"
+                )
             elif holder == b"%d" % os.getppid():
                 text = f"{path} is in use by the parent process: {_TWICE}"
             else:

@@ -62,10 +62,16 @@ class Checks:
         """
         counts = Counter(self.found(pattern))
         if twice := [job for job, count in counts.items() if count > 1]:
-            self._fail(f"more than once: {_listed(twice)}", self._lines(pattern, twice[0]))
+            self._fail(
+                f"these values were printed more than once: {_listed(twice)}",
+                self._lines(pattern, twice[0]),
+            )
         missing = _missing(map(str, of or ()), counts)
         if missing:
-            self._fail(f"never done: {_listed(missing)}{'' if counts else self._hint(pattern)}")
+            self._fail(
+                "these expected values were never printed: "
+                f"{_listed(missing)}{'' if counts else self._hint(pattern)}"
+            )
         if of is None and not counts:
             self._fail_unmatched(pattern)
 
@@ -104,7 +110,10 @@ class Checks:
                 break
             await asyncio.sleep(1.0)
         if missing := _missing(wanted, there):
-            self._fail(f"lost: {_listed(missing)}", self._lines(pattern, missing[0]))
+            self._fail(
+                f"these acknowledged values were lost: {_listed(missing)}",
+                self._lines(pattern, missing[0]),
+            )
 
     async def check_copies(self, *, timeout: float | None = None, within: float = 30.0) -> None:
         """Assert that the replicas of all `shoal.Node` servers become identical.
@@ -118,7 +127,9 @@ class Checks:
             if self._world.network.now < until:
                 await asyncio.sleep(0.05)
             elif copies:
-                self._fail(f"the copies differ: the servers' (applied index, digest) are {copies}")
+                self._fail(
+                    f"the servers' copies differ: (applied index, digest) by server is {copies}"
+                )
             else:
                 self._fail("there is no store to check: no host runs a `Node` with a `directory`")
 

@@ -7,14 +7,14 @@ from typing import Any, Final, NoReturn
 
 from shoal.errors import ShoalError
 
-_INJECT: Final = "pass a function to the program that the test replaces"
+_INJECT: Final = "pass the operation to the program as a function, so that the test can replace it"
 
 #: The features that cannot be simulated, and the advice for each feature.
 _ADVICE: Final = {
     "a blocking call in an async function": "await the asynchronous equivalent, or run the call "
     "with `asyncio.to_thread`",
     "a wait outside of virtual time": f"{_INJECT}, and do not hold a library's lock while waiting",
-    "an alarm": "use `asyncio.timeout`, `shoal.sync.timeout` or `threading.Timer`",
+    "an alarm signal": "use `asyncio.timeout`, `shoal.sync.timeout` or `threading.Timer`",
     "a subprocess": _INJECT,
     "a host outside the simulation": "connect to a simulated host (n1, n2, ...), start a stand-in "
     f'server in the test and connect to the host "test", or {_INJECT}',

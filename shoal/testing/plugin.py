@@ -16,7 +16,11 @@ from shoal.testing.runner.summary import PREFIX
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the `--shoal-...` command-line options to pytest."""
     group = parser.getgroup("shoal", "simulation with shoal.testing")
-    group.addoption("--shoal-seeds", metavar="N|FIRST-LAST", help="the seeds of each test")
+    group.addoption(
+        "--shoal-seeds",
+        metavar="N|FIRST-LAST",
+        help="number or range of seeds to run for each test",
+    )
     group.addoption(
         "--shoal-check-determinism",
         action="store_const",

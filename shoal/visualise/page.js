@@ -296,7 +296,7 @@ function label(pen, world, name, [x, y], size) {
   const lines = [name + (node.up && /leader|candidate/.test(state.role || "") ? ", " + state.role : "")];
   if (state.health) lines.push("health " + state.health);
   if (node.suspicions.size) lines.push("suspected by " + node.suspicions.size);
-  if (node.dead.size) lines.push("dead to " + node.dead.size);
+  if (node.dead.size) lines.push("considered dead by " + node.dead.size);
   const half = Math.max(...lines.map((line) => pen.measureText(line).width)) / 2 + 2;
   const at = Math.min(pen.canvas.clientWidth - half, Math.max(half, x));
   pen.strokeStyle = "#fff";
@@ -556,7 +556,7 @@ function follow() {
   const index = films.findIndex((film) => film.name === name && String(film.seed) === (seed ?? String(film.seed)) &&
     String(film.nodes) === (nodes ?? String(film.nodes)));
   if (name && index < 0) {
-    $("about").textContent = "This page does not have that run. To make its page: shoal visualise " + name + " --seed " + (seed ?? 1) +
+    $("about").textContent = "This page does not contain that run. To generate it: shoal visualise " + name + " --seed " + (seed ?? 1) +
       (nodes ? " --nodes " + nodes : "");
     position = happened(time);
     return render();

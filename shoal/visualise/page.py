@@ -30,7 +30,7 @@ def page(films: Sequence[Film]) -> str:
         ValueError: The replays have no records.
     """
     if not any(stage.records for film in films for stage in film.stages):
-        raise ValueError("there are no records, so there is nothing to play")
+        raise ValueError("there are no records, so there is nothing to replay")
     data = json.dumps([_film(film) for film in films], separators=(",", ":"))
     parts = {
         "title": html.escape(films[0].title),

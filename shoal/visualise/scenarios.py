@@ -44,8 +44,8 @@ SCENARIOS: dict[str, Scenario] = {
     "election": Scenario(
         consensus.election,
         "Raft: an election",
-        "Rings are election timers. The server whose timer runs out first asks for votes, and"
-        " leads. Then it crashes, and another is elected.",
+        "Rings are election timers. The server whose timer runs out first requests votes and "
+        "becomes the leader. Then the leader crashes, and another server is elected.",
         f"{_RAFT}, 3.4",
     ),
     "split-vote": Scenario(
@@ -59,19 +59,20 @@ SCENARIOS: dict[str, Scenario] = {
     "replication": Scenario(
         consensus.conflict,
         "Raft: replication, with a conflict repaired",
-        "A leader that is cut off still accepts entries that it can't commit. When it is back, the"
-        " new leader's log replaces them. Framed cells are committed.",
+        "A leader that is cut off still accepts entries that it can't commit. After the "
+        "partition heals, the new leader's log replaces those entries. Framed cells are "
+        "committed.",
         f"{_RAFT}, 3.5",
     ),
     "partition": Scenario(
         consensus.partition,
         "Raft: a partition, and healing",
-        "The side with a quorum elects a leader and continues; the other can commit nothing.",
+        "The side with a quorum elects a leader and continues; the minority cannot commit entries.",
         f"{_RAFT}, 3.6",
     ),
     "joint-change": Scenario(
         consensus.joint_change,
-        "Raft: a joint change of the membership",
+        "Raft: a membership change by joint consensus",
         "Two servers replace two others. In between, decisions need a quorum of both the old and"
         " the new configuration.",
         f"{_RAFT}, 4.3",
@@ -79,57 +80,60 @@ SCENARIOS: dict[str, Scenario] = {
     "snapshot": Scenario(
         consensus.snapshot,
         "Raft: a snapshot for a slow follower",
-        "One server misses so many entries that the leader has dropped some of them: it gets a"
-        " snapshot.",
+        "One server misses so many entries that the leader has already compacted some of them. "
+        "The leader sends that server a snapshot.",
         f"{_RAFT}, 5",
     ),
     "transfer": Scenario(
         consensus.transfer,
         "Raft: a leadership transfer",
-        "The leader brings another server up to date, and has it begin an election at once.",
+        "The leader brings another server up to date, and tells that server to start an election "
+        "immediately.",
         f"{_RAFT}, 3.10",
     ),
     "read": Scenario(
         consensus.read,
         "Raft: a linearizable read",
-        "Before it answers, the leader asks a quorum whether it still leads. A leader that is cut"
-        " off gets no answer, and so it doesn't answer either.",
+        "Before serving a read, the leader confirms its leadership with a quorum. A partitioned "
+        "leader gets no confirmation, so it does not serve the read.",
         f"{_RAFT}, 6.4",
     ),
     "probe": Scenario(
         membership.probe,
         "SWIM: probes",
-        "Each member pings one other in each period, each in its own random order. So all members"
-        " are watched, and the cost for each stays small.",
+        "In each protocol period, every member pings one other member, in a random order. All "
+        "members are monitored, and the load on each member stays small.",
         f"{_SWIM}, 3.1",
         speed=0.25,
     ),
     "indirect-probe": Scenario(
         membership.indirect_probe,
         "SWIM: an indirect probe",
-        "The link between two members is cut. Others ping for them, so neither is suspected.",
+        "The link between two members is cut. Other members relay their pings, so neither member "
+        "is suspected.",
         f"{_SWIM}, 3.1",
         speed=0.25,
     ),
     "suspicion": Scenario(
         membership.suspicion,
-        "Lifeguard: a suspicion whose time shrinks",
-        "A member has crashed. The red ring is the time that it has left to refute; each further"
-        " member that suspects it makes that time shorter.",
+        "Lifeguard: a shrinking suspicion timeout",
+        "A member has crashed. The red ring shows the time left to refute the suspicion. Each "
+        "additional member that confirms the suspicion shortens that time.",
         f"{_LIFEGUARD}, IV.B",
     ),
     "refutation": Scenario(
         membership.refutation,
         "SWIM: a refutation",
-        "A member is paused for a while and gets suspected. When it learns of that, it refutes with"
-        " a newer incarnation.",
+        "A member is paused for a while and gets suspected. When the member learns of the "
+        "suspicion, it refutes the suspicion with a higher incarnation number.",
         f"{_SWIM}, 4.2",
     ),
     "lifeguard": Scenario(
         membership.lifeguard,
-        "Lifeguard: a slow member, with and without it",
-        "One member is too slow to get answers in time. Without Lifeguard it suspects healthy"
-        " members; with Lifeguard it doubts itself first.",
+        "Lifeguard: a slow member, with and without Lifeguard",
+        "One member is too slow to process acks in time. Without Lifeguard, the slow member "
+        "suspects healthy members. With Lifeguard, it detects its own slowness and extends its "
+        "timeouts.",
         _LIFEGUARD,
         speed=1,
         nodes=8,
@@ -137,31 +141,32 @@ SCENARIOS: dict[str, Scenario] = {
     "update": Scenario(
         membership.update,
         "SWIM: an update spreads",
-        "One member changes its metadata. Members that know the change are green: with each round"
-        " of gossip there are several times as many.",
+        "One member changes its metadata. Members that have received the change are green. Each "
+        "round of gossip multiplies their number.",
         f"{_SWIM}, 4.1",
         speed=0.25,
     ),
     "event": Scenario(
         events.event,
         "Serf: user events and Lamport clocks",
-        "Events spread by gossip. Each has its sender's Lamport time, and each member that gets it"
-        " moves its own clock beyond that time.",
+        "Events spread by gossip. Each event carries its sender's Lamport time, and each "
+        "receiver advances its Lamport clock past that time.",
         _SERF,
         speed=0.25,
     ),
     "query": Scenario(
         events.query,
         "Serf: a query",
-        "The query spreads by gossip; acks and answers go straight to the member that asked.",
+        "The query spreads by gossip; acks and responses go directly to the member that sent the "
+        "query.",
         _SERF,
         speed=0.25,
     ),
     "coordinates": Scenario(
         coordinates.settle,
         "Vivaldi: coordinates converge",
-        "All nodes begin in one spot. A node moves a little with each round trip that it measures,"
-        " until distances are good estimates of round trips.",
+        "All nodes start at the same coordinate. A node adjusts its coordinate after each round "
+        "trip that it measures, until distances are good estimates of round-trip times.",
         "Dabek, Cox, Kaashoek and Morris, Vivaldi (2004)",
         speed=5,
         nodes=40,

@@ -31,7 +31,8 @@ def explain(record: Record) -> str:
         said = template.format_map(_Fields(record))
     except (ValueError, TypeError):  # a field has an unexpected type or value
         return _other(record)
-    return f"{said} It is lost." if kind == "message" and record.get("arrives", 0) is None else said
+    is_lost = kind == "message" and record.get("arrives", 0) is None
+    return f"{said} The message is lost." if is_lost else said
 
 
 class _Unknown:
@@ -95,8 +96,8 @@ def _append(record: Record) -> str:
 def _appended(record: Record) -> str:
     if record.get("rejected"):
         return (
-            "{node} lacks the previous entry, or has another: the consistency check fails, and the"
-            " leader tries an earlier one (AppendEntries is refused)."
+            "{node} lacks the previous entry, or has a conflicting entry: the consistency check "
+            "fails, and the leader retries from an earlier entry (AppendEntries is rejected)."
         )
     return "{node} has everything up to entry {index} on disk (AppendEntries is acknowledged)."
 
@@ -104,7 +105,7 @@ def _appended(record: Record) -> str:
 def _vote(record: Record) -> str:
     if record.get("granted"):
         return "{node} grants {to} its only vote of term {term}."
-    return "{node} refuses {to} its vote in term {term}: {refusal}."
+    return "{node} denies {to} its vote in term {term}: {refusal}."
 
 
 def _pre_vote(record: Record) -> str:
@@ -117,7 +118,8 @@ def _role(record: Record) -> str:
     said = {
         "leader": "{node} is the leader in term {term}",
         "candidate": "{node} is a candidate in term {term}",
-        "pre-candidate": "{node} asks first whether it could win, and keeps its term (pre-vote)",
+        "pre-candidate": "{node} checks whether it could win an election, without incrementing its "
+        "term (pre-vote)",
         "follower": "{node} is a follower in term {term}",
     }.get(str(record.get("role")))
     return f"{said}: {{cause}}." if said else ""
@@ -134,8 +136,8 @@ def _leader(record: Record) -> str:
 def _configuration(record: Record) -> str:
     if "&&" in str(record.get("configuration")):
         return (
-            "{node} learns that a joint configuration is committed; decisions need a quorum of each"
-            " half: {configuration}."
+            "{node} learns that a joint configuration is committed; decisions need a quorum of "
+            "both the old and the new voters: {configuration}."
         )
     return "{node} learns that a configuration is committed: {configuration}."
 
@@ -143,16 +145,19 @@ def _configuration(record: Record) -> str:
 def _accusation(record: Record) -> str:
     accused, sender = _about(record)
     if record["type"] == "Suspect":
-        return "{node} passes on to {to} that {about} is suspected (gossip)."
+        return "{node} tells {to} that {about} is suspected (gossip)."
     if accused == sender:  # a member reports its own death only when it leaves
-        return "{node} passes on to {to} that {about} has left (gossip)."
-    return "{node} passes on to {to} that {about} is dead (gossip)."
+        return "{node} tells {to} that {about} has left (gossip)."
+    return "{node} tells {to} that {about} is dead (gossip)."
 
 
 def _suspected(record: Record) -> str:
     is_first = record.get("suspected_by") in (None, record["node"])
     whose = "" if is_first else ", as {suspected_by} does"
-    return f"{{node}} suspects {{member}}{whose}: it has {{timeout:.2g}} s to refute (suspicion)."
+    return (
+        f"{{node}} suspects {{member}}{whose}: {{member}} has {{timeout:.2g}} s to refute "
+        "(suspicion)."
+    )
 
 
 def _dead(record: Record) -> str:
@@ -169,29 +174,30 @@ _KINDS: Final[dict[str, str | Callable[[Record], str]]] = {
     "started": "{node} starts.",
     "ended": _ended,
     "paused": "{node} is paused: its process is not scheduled.",
-    "resumed": "{node} continues.",
+    "resumed": "{node} resumes.",
     "cut": "The link from {node} to {to} is cut.",
-    "parted": "The network is partitioned: nothing gets from one side to another.",
+    "parted": "The network is partitioned: no message crosses the partition.",
     "healed": "All links work again.",
     "broken": "An invariant is broken ({rule}).",
-    "curve": "Each node has measured one more round trip. Half of all estimates are wrong by"
-    " {median:.0%} or less.",
+    "curve": "Each node has measured one more round trip. The median error of the estimates is "
+    "{median:.0%}.",
 }
 
 _TYPES: Final[dict[str, str | Callable[[Record], str]]] = {
     # Messages of Raft's servers.
-    "RequestPreVote": "{node} asks {to} whether it would vote for it in term {term} (pre-vote).",
+    "RequestPreVote": "{node} asks whether {to} would vote for {node} in term {term} (pre-vote).",
     "RequestPreVoteResponse": _pre_vote,
     "RequestVote": "{node} asks {to} for its vote in term {term} (RequestVote).",
     "RequestVoteResponse": _vote,
     "AppendEntries": _append,
     "AppendEntriesResponse": _appended,
     "Heartbeat": "{node} tells {to} that it is still the leader in term {term} (heartbeat).",
-    "HeartbeatResponse": "{node} tells {to} that it still follows: that counts for leases and reads"
-    " (heartbeat).",
-    "InstallSnapshot": "{node} has compacted what {to} lacks, and sends its snapshot in chunks"
-    " (InstallSnapshot).",
-    "InstallSnapshotResponse": "{node} has stored the snapshot so far.",
+    "HeartbeatResponse": "{node} acknowledges the heartbeat of {to}, which confirms the leadership "
+    "for leases and reads.",
+    "InstallSnapshot": "{node} has compacted the entries that {to} lacks, and sends its snapshot "
+    "in chunks (InstallSnapshot).",
+    "InstallSnapshotResponse": "{node} acknowledges the snapshot chunks that it has received so "
+    "far.",
     "TimeoutNow": "{node} tells {to} to start an election (leadership transfer, TimeoutNow).",
     "TransferLeadership": "{node} asks the leader {to} to transfer its leadership.",
     "ReadIndex": "{node} asks the leader {to} which index a read must wait for (ReadIndex).",
@@ -201,82 +207,87 @@ _TYPES: Final[dict[str, str | Callable[[Record], str]]] = {
     # Their events.
     "RoleChanged": _role,
     "LeaderChanged": _leader,
-    "ElectionFailed": "{node} did not win term {term}, and will try again.",
+    "ElectionFailed": "{node} did not win the election of term {term}, and will try again.",
     "EntriesCommitted": "{node} applies committed entries: a quorum has stored them.",
     "ConfigurationChanged": _configuration,
     "ProposalsLost": "{node}'s proposals were replaced by those of a later leader; they were never"
     " committed.",
-    "ProposalsExpired": "{node} can't learn any more whether its proposals were committed.",
+    "ProposalsExpired": "{node} can no longer determine whether its proposals were committed.",
     "ForwardFinished": "{node} has the response to the proposals that it forwarded.",
-    "ReadReady": "{node} may answer a read: a quorum has confirmed the leader (ReadIndex).",
-    "ReadFailed": "{node} can't answer a read, which might be stale: {reason}.",
+    "ReadReady": "{node} may serve a read: a quorum has confirmed the leader (ReadIndex).",
+    "ReadFailed": "{node} cannot serve a read, because the result might be stale: {reason}.",
     "SnapshotInstalled": "{node} replaces its state with a snapshot.",
     "TransferFinished": "{node}'s leadership transfer has ended: {outcome}.",
     "LogRegression": "{node} lost entries that it had acknowledged: it no longer votes.",
     "FollowerRegressed": "{node} learns that a follower lost entries and no longer votes.",
     "SnapshotChunkRequested": "{node} reads a chunk of its snapshot for a follower.",
     "BacklogDrained": "{node} accepts proposals again.",
-    "QuiescenceChanged": "{node} becomes quiescent because it is idle, or wakes up.",
+    "QuiescenceChanged": "{node} enters or leaves the quiescent state, in which an idle group "
+    "sends no heartbeats.",
     "MessageRejected": "{node} ignores {source}'s {kind_}: {reason}.",
     # Messages of members, by SWIM and Lifeguard.
     "Ping": "{node} probes {to} (ping).",
-    "IndirectPing": "{node} had no ack from {about} in time: it asks {to} to ping it (ping-req).",
-    "Ack": "{node} answers {to}: alive (ack).",
-    "Nack": "{node} tells {to} that it had no ack either (nack), so {to} itself is healthy.",
-    "Alive": "{node} passes on to {to} that {about} is alive (gossip).",
+    "IndirectPing": "{node} received no ack from {about} in time, and asks {to} to ping {about} "
+    "(ping-req).",
+    "Ack": "{node} acknowledges a ping from {to} (ack).",
+    "Nack": "{node} tells {to} that the indirect ping got no ack either (nack), which shows that "
+    "{to} can still receive messages.",
+    "Alive": "{node} tells {to} that {about} is alive (gossip).",
     "Suspect": _accusation,
     "Dead": _accusation,
-    "User": "{node} passes on an application's broadcast to {to} (gossip).",
+    "User": "{node} sends an application's broadcast to {to} (gossip).",
     "Packet": "{node} sends {to} an encrypted packet.",
     # Their events.
     "MemberSuspected": _suspected,
-    "SuspicionConfirmed": "{node} learns that another member suspects {member}: the time to refute"
-    " shrinks to {timeout:.2g} s in all (LHA-Suspicion).",
-    "MemberRefuted": "{node} learns that {member} has refuted with a newer incarnation.",
-    "AccusationRefuted": "{node} is said to be {claim}: it refutes with incarnation {incarnation}.",
+    "SuspicionConfirmed": "{node} learns that another member suspects {member}: the time to refute "
+    "shrinks to {timeout:.2g} s in total (LHA-Suspicion).",
+    "MemberRefuted": "{node} learns that {member} has refuted the suspicion with a higher "
+    "incarnation.",
+    "AccusationRefuted": "{node} refutes a {claim} message about itself with incarnation "
+    "{incarnation}.",
     "MemberFailed": _dead,
     "MemberUpdated": "{node} learns the new metadata or address of {member}.",
     "MemberJoined": "{node} learns that {member} has joined.",
     "MemberLeft": "{node} learns that {member} has left.",
-    "MemberForgotten": "{node} forgets {member}, which left or failed long ago.",
-    "NodeRefused": "{node} refuses {member} as a member: {reason}.",
-    "NameConflict": "{node} learns of two members with one name, and keeps the first.",
-    "HealthChanged": "{node}'s health score is {score} (LHM): the higher, the longer it waits"
-    " before it suspects a member.",
+    "MemberForgotten": "{node} removes {member}, which left or failed long ago.",
+    "NodeRefused": "{node} rejects {member} as a member: {reason}.",
+    "NameConflict": "{node} learns of two members with the same name, and keeps the first member.",
+    "HealthChanged": "{node}'s health score is {score} (LHM): a higher score makes {node} wait "
+    "longer before it suspects a member.",
     "Told": "{node} {text}",  # of programs in `shoal.testing`
-    "PingCompleted": "{node} has {node_}'s ack: the round trip took {rtt:.2g} s.",
-    "PingFailed": "{node} got no answer from {node_}.",
-    "ProbeFailed": "{node} got no answer from {node_}, neither directly nor through others.",
+    "PingCompleted": "{node} receives {node_}'s ack: the round trip took {rtt:.2g} s.",
+    "PingFailed": "{node} received no ack from {node_}.",
+    "ProbeFailed": "{node} received no ack from {node_}, either directly or through other members.",
     "DatagramsBlocked": "{node} reaches {node_} by TCP only: UDP is blocked between them.",
-    "AddressUnreachable": "{node} gets no packets at the address that it announces.",
+    "AddressUnreachable": "{node} receives no packets at its advertised address.",
     "JoinFinished": "{node} has tried all join addresses: {contacted} responded.",
-    "MemberlistLeft": "{node} has told the others that it leaves.",
-    "MessageReceived": "{node} gets an application's message.",
+    "MemberlistLeft": "{node} has announced its leave to the other members.",
+    "MessageReceived": "{node} receives an application's message.",
     "MessageDelivered": "{node}'s message reached {to}.",
     "MessageFailed": "{node}'s message did not reach {to}: {reason}.",
     "BroadcastFinished": "{node} has finished a broadcast after {transmits} transmissions.",
-    "UserStateReceived": "{node} gets another member's whole state (push/pull).",
+    "UserStateReceived": "{node} receives another member's application state (push/pull).",
     "PacketRejected": "{node} drops a packet: {reason}.",
-    "StreamRejected": "{node}'s exchange of whole states failed (push/pull): {reason}.",
-    "MergeRefused": "{node} refuses another cluster's state (push/pull): {reason}.",
+    "StreamRejected": "{node}'s state exchange failed (push/pull): {reason}.",
+    "MergeRefused": "{node} rejects another cluster's state (push/pull): {reason}.",
     # Serf's events and queries.
-    "UserEvent": "{node} passes on a user event to {to} (gossip).",
-    "Query": "{node} passes on a query to {to} (gossip).",
-    "QueryResponse": "{node} answers {to}'s query directly.",
-    "MembersChanged": "{node} tells its application of a {change}.",
-    "UserEventReceived": "{node} gets the event {name}, Lamport time {ltime}: its own clock is"
-    " later from now on.",
-    "QueryReceived": "{node} gets the query {name}, Lamport time {ltime}.",
-    "QueryAcknowledged": "{node} knows that {source} has its query (ack).",
-    "QueryAnswered": "{node} has {source}'s answer.",
+    "UserEvent": "{node} sends a user event to {to} (gossip).",
+    "Query": "{node} sends a query to {to} (gossip).",
+    "QueryResponse": "{node} responds to {to}'s query directly.",
+    "MembersChanged": "{node} reports a membership event to its application: {change}.",
+    "UserEventReceived": "{node} receives the event {name} with Lamport time {ltime}, and advances "
+    "its clock past that time.",
+    "QueryReceived": "{node} receives the query {name}, Lamport time {ltime}.",
+    "QueryAcknowledged": "{node} receives {source}'s acknowledgement of the query (ack).",
+    "QueryAnswered": "{node} receives {source}'s response to the query.",
     "QueryFinished": "{node}'s query has ended: {responses} of {expected} responded.",
     "NameConflictSeen": "{node} learns of another member with the name {name}.",
-    "NameConflictDecided": "The members have voted on who keeps {node}'s name.",
-    "KeysAnswered": "{node} has the cluster's answers to {name}.",
+    "NameConflictDecided": "The members have voted on which member keeps {node}'s name.",
+    "KeysAnswered": "{node} has received the members' responses to the keyring operation {name}.",
     "RotationAdvanced": "{node}'s key rotation continues: all members completed this step.",
     "RotationStopped": "{node}'s key rotation stops: {reason}.",
     "Reconnect": "{node} tries to reach a member that failed.",
     "LeaveMembership": "{node} is ready to leave.",
     "Left": "{node} has left.",
-    "PayloadRejected": "{node} drops a payload: {reason}.",
+    "PayloadRejected": "{node} drops a Serf message: {reason}.",
 }

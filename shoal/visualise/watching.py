@@ -26,7 +26,7 @@ from shoal.visualise.page import page
 LAST = 30.0
 RECORDS_MAX = 60_000
 
-_ABOUT = "These are the last seconds before the failure. Step back to see how it began."
+_ABOUT = "These are the last seconds before the failure. Step back to see how the failure began."
 
 
 def record_cluster(cluster: Any, write: Any) -> Any:
@@ -65,7 +65,7 @@ def filmed(cluster: Any, path: str | PathLike[str], *, last: float = LAST) -> It
         film = Film("failure", title="A simulation failed", about=_ABOUT, speed=0.1)
         film.stages.append(Stage(records=last_seconds(records, last)))
         Path(path).write_text(page([film]), encoding="utf-8")
-        error.add_note(f"to watch its last seconds, open {path}")
+        error.add_note(f"to watch the last seconds of the simulation, open {path}")
         raise
     finally:
         tracer.stop()

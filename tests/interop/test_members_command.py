@@ -26,4 +26,4 @@ def test_listing_a_serf_cluster_does_not_join_it(
         assert row.split() == ["them", place, "alive", "role=web"]
 
     assert main(["members", "--at", place]) == 1
-    assert "it is not a member, or its cluster has a key" in capsys.readouterr().err
+    assert "is not a member, or its cluster requires an encryption key" in capsys.readouterr().err

@@ -78,14 +78,14 @@ def test_a_run_prints_a_timeline_and_a_summary_table() -> None:
 
     assert played.returncode == 0
     story, summary, _ = told.split("\n\n")
-    assert "everybody knows everybody" in story
+    assert "all members know each other" in story
     assert re.search(r"--- freezing shoal-\d until it is suspected", story)
     assert re.search(r"shoal-\d SUSPECTED: shoal-\d sent a ping, pings through shoal-\d", story)
     accuser = r"(shoal-\d|127\.0\.0\.1:\d+)"  # whose state said so, if it was no message
-    assert re.search(rf"shoal-\d refutes {accuser}: not suspect", story)
-    assert re.search(r"shoal-\d refuted: alive after all", story)
+    assert re.search(rf"shoal-\d refutes a suspect message from {accuser}", story)
+    assert re.search(r"shoal-\d refuted: \S+ learns that the member is alive", story)
     assert "--- killing shoal-" in story
-    assert "--- everybody leaves" in story
+    assert "--- all members leave" in story
     heads, _, *rows = summary.splitlines()
     assert heads.split()[:4] == ["member", "incarnation", "knows", "health"]
     assert [row.split()[0] for row in rows] == [f"shoal-{number}" for number in range(1, 5)]
@@ -129,7 +129,7 @@ def test_a_signal_makes_it_leave_properly(number: int, pool: Running[Memberlist]
     assert process.returncode == 0
     pool.wait(lambda events: [e for e in events if isinstance(e, MemberLeft)])
     assert [e for e in pool.events if isinstance(e, MemberFailed)] == []
-    assert "--- everybody leaves" in output
+    assert "--- all members leave" in output
     assert "others in the pool: host (alive)" in output
 
 
@@ -146,7 +146,7 @@ def test_a_signal_while_joining_ends_it_too() -> None:
         connection.close()
 
     assert (process.returncode, errors) == (0, "")
-    assert "--- everybody leaves" in output
+    assert "--- all members leave" in output
 
 
 # --- refusals --------------------------------------------------------------------------------

@@ -164,8 +164,8 @@ def test_a_consul_without_its_extra_says_what_to_install() -> None:
 
     assert (ended.returncode, ended.stdout) == (1, "")
     assert ended.stderr == (
-        "shoal consul: re2 is missing: install Shoal with the extra 'consul', "
-        "in a checkout by: pip install '.[consul]'\n"
+        "shoal consul: the module re2 is missing: install Shoal with the extra 'consul' "
+        "(in a checkout: pip install '.[consul]')\n"
     )
 
 

@@ -73,7 +73,7 @@ def test_an_installed_shoal_runs_the_main_job(
 
     for line in ([programs / "shoal"], [programs / "python", "-m", "shoal"]):
         told = run(*line, *MAIN_JOB, folder=elsewhere)
-        assert "everybody knows everybody" in told
+        assert "all members know each other" in told
         assert re.search(r"^shoal-2 .* left$", told, re.MULTILINE)
     assert list(elsewhere.iterdir()) == []
 

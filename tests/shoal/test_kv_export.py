@@ -48,7 +48,7 @@ def test_keys_of_sessions_are_left_out_with_a_warning(capsys):
 
     out, err = capsys.readouterr()
     assert [row["key"] for row in json.loads(out)] == ["job", "plain"]
-    assert "owned by a session, not exported: alive" in err
+    assert "keys that a session owns were not exported: alive" in err
     assert "exported without the lock: job" in err
 
 
@@ -68,7 +68,7 @@ def test_counters_continue_after_the_imported_keys(prefix, width, last):
 def test_numbers_that_cannot_be_continued_are_named(capsys):
     imported("far/0999999999", f"revisions/{9:020}", "time/1700000000")
 
-    assert f"imported ones: revisions/{9:020}, far/\n" in capsys.readouterr().err
+    assert f"imported keys: revisions/{9:020}, far/\n" in capsys.readouterr().err
 
 
 def test_a_counter_that_cannot_be_advanced_is_an_error():

@@ -179,7 +179,7 @@ def test_a_client_stays_out_of_a_pool_of_another_data_centre(
     with caplog.at_level(logging.WARNING, "shoal"):
         play(story)
 
-    assert any("our tag dc is 'dc2'" in line for line in caplog.messages)
+    assert any("this member's tag dc is 'dc2'" in line for line in caplog.messages)
 
 
 @pytest.mark.slow
@@ -344,8 +344,8 @@ def test_firing_waits_for_room_instead_of_failing(caplog: pytest.LogCaptureFixtu
 
     with caplog.at_level("INFO", logger="shoal"):
         play(story)
-    waits = [line for line in caplog.messages if "waits to fire" in line]
-    assert waits == ["a: waits to fire e3: too many events are queued for gossip"]
+    waits = [line for line in caplog.messages if "waiting to fire" in line]
+    assert waits == ["a: waiting to fire the event e3: too many events are queued for gossip"]
 
 
 def test_a_member_that_is_alone_fires_as_much_as_it_likes() -> None:

@@ -352,7 +352,7 @@ def test_giving_up_on_a_lock_does_not_wait_for_a_leaderless_store(
 @pytest.mark.parametrize(
     ("options", "complaint"),
     [
-        ({"store_port": 70000}, "store_port= from 0 to 65535"),
+        ({"store_port": 70000}, "store_port= must be a port from 0 to 65535"),
         ({"store_port": "8300"}, "store_port must be a whole number"),
         ({"expect": -1}, "expect must be 0 or more"),
         ({"expect": "3"}, "expect must be a whole number"),

@@ -99,7 +99,7 @@ def test_a_forked_child_has_nodes_of_its_own(server: shoal.sync.Node) -> None:
 @pytest.mark.slow
 def test_a_node_is_not_sent_to_another_process(server: shoal.sync.Node) -> None:
     for one in (server, node("n2")):
-        with pytest.raises(TypeError, match="a Node belongs to its process: start another"):
+        with pytest.raises(TypeError, match="a Node belongs to its process and cannot be pickled"):
             pickle.dumps(one)
 
 

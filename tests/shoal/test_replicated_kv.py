@@ -43,9 +43,9 @@ def test_the_demonstration_kills_servers_and_loses_nothing() -> None:
     assert (ended.returncode, ended.stderr) == (0, ""), ended.stdout + ended.stderr
     story = ended.stdout
     assert re.search(r"kill -9 of the leader n\d, under load", story)
-    assert re.search(r"without an answered write since: \d+\.\d\d s", story)
+    assert re.search(r"without a completed write since the kill: \d+\.\d\d s", story)
     assert len(re.findall(r"n\d: belongs to cluster", story)) == 4
-    assert "all three are in one state" in story
+    assert "all three servers have the same state" in story
     assert "linearizability check: LEGAL" in story
 
 
@@ -165,7 +165,7 @@ def test_a_directory_of_an_earlier_release_is_left_alone(served: Served) -> None
     process = served.start("--found")
     _, errors = process.communicate(timeout=300)
 
-    assert (process.returncode, "is of an earlier release" in errors) == (2, True)
+    assert (process.returncode, "by an earlier release" in errors) == (2, True)
 
 
 def test_a_full_disk_ends_a_server_with_one_clear_line(served, monkeypatch):

@@ -233,8 +233,8 @@ def test_an_empty_address_and_true_for_1_are_accepted_with_a_warning(tmp_path: P
     assert doubts(found) == [
         f"an empty address of start_join (-join) {advice}",
         f"an empty address of retry_join (-retry-join) {advice}",
-        "retry_max_attempts is true, which counts as 1",
-        "gossip_nodes is true, which counts as 1",
+        "retry_max_attempts is true, but a number is expected: using 1",
+        "gossip_nodes is true, but a number is expected: using 1",
     ]
     assert doubts(Options()) == []
 

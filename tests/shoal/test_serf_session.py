@@ -236,9 +236,9 @@ def test_names_that_are_no_utf_8_survive() -> None:
     [
         (b"\xc1", "failed to decode: FormatError"),
         (b"\x81\x90\x01", "failed to decode: TypeError"),  # a list for a key
-        (b"\x90", "failed to decode: a list instead of fields"),
-        (b"\x05", "failed to decode: a int instead of fields"),
-        (b"\x81\xa3Seq\xff", "failed to decode: Seq is not within"),
+        (b"\x90", "failed to decode: expected a map of fields, not list"),
+        (b"\x05", "failed to decode: expected a map of fields, not int"),
+        (b"\x81\xa3Seq\xff", "failed to decode: Seq must be from"),
         (b"\x81\xa3Seq\xa15", "failed to decode: Seq is a bytes, not a int"),
         (b"\x81\xa3Seq\xcb" + bytes(8), "failed to decode: Seq is a float"),
         (b"\x81\xa7Command\x05", "failed to decode: Command is a int"),
@@ -246,13 +246,16 @@ def test_names_that_are_no_utf_8_survive() -> None:
         (b"\xdd\xff\xff\xff\xff", "failed to decode: ValueError"),
         (b"\xdf\xff\xff\xff\xff", "failed to decode: ValueError"),
         (b"\xc0", "Unsupported command"),
-        (ask("event", 1, [1]), "failed to decode: a list instead of fields"),
+        (ask("event", 1, [1]), "failed to decode: expected a map of fields, not list"),
         (ask("event", 1, {"Name": 5}), "failed to decode: Name is a int"),
         (ask("event", 1, {"Coalesce": 1}), "failed to decode: Coalesce is a int"),
-        (ask("tags", 1, {"Tags": {1: "x"}}), "failed to decode: a int instead of text"),
-        (ask("tags", 1, {"DeleteTags": [None]}), "failed to decode: a NoneType instead of text"),
-        (ask("query", 1, {"RelayFactor": 300}), "failed to decode: RelayFactor is not within"),
-        (ask("respond", 1, {"ID": -1}), "failed to decode: ID is not within"),
+        (ask("tags", 1, {"Tags": {1: "x"}}), "failed to decode: expected a string, not int"),
+        (
+            ask("tags", 1, {"DeleteTags": [None]}),
+            "failed to decode: expected a string, not NoneType",
+        ),
+        (ask("query", 1, {"RelayFactor": 300}), "failed to decode: RelayFactor must be from"),
+        (ask("respond", 1, {"ID": -1}), "failed to decode: ID must be from"),
     ],
 )
 def test_a_malformed_request_ends_the_session(data: bytes, reason: str) -> None:

@@ -74,11 +74,11 @@ def test_gossip_is_explained_with_the_name_of_its_subject() -> None:
         return explain({**record, "parts": [part]})
 
     alive = "Alive <a {b} 10.0.0.4:7946 alive 1 meta=61 bytes>"
-    assert told("Alive", alive) == "n1 passes on to n2 that a {b} is alive (gossip)."
+    assert told("Alive", alive) == "n1 tells n2 that a {b} is alive (gossip)."
     left = "Dead incarnation=4 node=n3 sender=n3"
-    assert told("Dead", left) == "n1 passes on to n2 that n3 has left (gossip)."
-    assert told("Dead", left[:-1] + "1") == "n1 passes on to n2 that n3 is dead (gossip)."
-    assert told("Suspect", "?") == "n1 passes on to n2 that a member is suspected (gossip)."
+    assert told("Dead", left) == "n1 tells n2 that n3 has left (gossip)."
+    assert told("Dead", left[:-1] + "1") == "n1 tells n2 that n3 is dead (gossip)."
+    assert told("Suspect", "?") == "n1 tells n2 that a member is suspected (gossip)."
 
 
 @pytest.mark.slow
@@ -229,7 +229,7 @@ def test_a_page_is_ascii_and_no_text_within_ends_its_data() -> None:
 
 
 def test_a_page_without_records_is_rejected() -> None:
-    with pytest.raises(ValueError, match="nothing to play"):
+    with pytest.raises(ValueError, match="nothing to replay"):
         page([Film("x", stages=[Stage()])])
 
 
@@ -275,7 +275,7 @@ def test_a_failed_simulation_has_a_page_of_its_last_seconds(tmp_path: Path) -> N
     with pytest.raises(InvariantBroken) as failed:
         fail(path)
 
-    assert failed.value.__notes__ == [f"to watch its last seconds, open {path}"]
+    assert failed.value.__notes__ == [f"to watch the last seconds of the simulation, open {path}"]
     made = path.read_text()
     assert '"kind":"broken","rule":"state-machine-safety"' in made
     assert '"kind":"parted","sides":{"n3":1}' in made

@@ -50,5 +50,5 @@ def test_waiting_for_a_lock_or_for_members_is_logged(
     waits = [line for line in caplog.messages if "wait" in line]
     assert waits == [
         "web: waiting for the lock 'job', held by n1",
-        "web: waits for 3 members; present: n1, web",
+        "web: waiting for 3 members; current members: n1, web",
     ]

@@ -57,10 +57,13 @@ async def export(store: Client, options: argparse.Namespace) -> int:
     rows: list[dict[str, object]] = []
     if _is_etcd(store):
         entries = await _with_ttls(store, entries)
-    _warn("owned by a session, not exported", [entry.key for entry in entries if entry.owner])
+    _warn(
+        "keys that a session owns were not exported",
+        [entry.key for entry in entries if entry.owner],
+    )
     entries = [entry for entry in entries if not entry.owner]
     locked = [entry.key for entry in entries if entry.lock_session]
-    _warn("locked by a session, exported without the lock", locked)
+    _warn("keys that a session has locked were exported without the lock", locked)
     for entry in entries:
         value = base64.b64encode(entry.value).decode()
         rows.append({"key": entry.key, "flags": entry.flags, "value": value})
@@ -87,7 +90,10 @@ async def _with_ttls(store: Client, entries: Sequence[Entry]) -> list[Entry]:
             zip(some, await asyncio.gather(*map(_backend(store).lease_ttl, some)), strict=True)
         )
     kept = [entry for entry in entries if not entry.owner or ttls[entry.owner]]
-    _warn("attached to a lease, exported with its ttl", [each.key for each in kept if each.owner])
+    _warn(
+        "keys with a lease were exported with the lease's TTL instead",
+        [each.key for each in kept if each.owner],
+    )
     return [
         entry._replace(owner="", ttl=round(1000 * ttl)) if (ttl := ttls.get(entry.owner)) else entry
         for entry in kept
@@ -127,7 +133,10 @@ async def import_(store: Client, options: argparse.Namespace) -> int:
     """Write the keys of an export file. Keys that the file does not contain are not changed."""
     blocking: list[str] = []
     if _is_etcd(store):
-        _warn("etcd has no flags, imported without them", [p.key for p in options.puts if p.flags])
+        _warn(
+            "etcd has no flags, so these keys are imported without their flags",
+            [p.key for p in options.puts if p.flags],
+        )
         options.puts = [evolve(put, flags=0) for put in options.puts]
     else:
         _check_keys(options.puts)
@@ -151,7 +160,7 @@ async def import_(store: Client, options: argparse.Namespace) -> int:
     keys = [put.key for put in options.puts]
     if _is_etcd(store):
         jobs = [key for key in keys if _JOB.search(key)]
-        _warn("new jobs of a queue may be taken before these imported ones", jobs)
+        _warn("new jobs of a queue may be dequeued before these imported jobs", jobs)
     else:
         await _advance_counters(store, keys)
     print(f"imported {count} key{'' if count == 1 else 's'}")
@@ -189,7 +198,7 @@ async def _advance_counters(store: Client, keys: Iterable[str]) -> None:
         steps = (min(_STEP, left) for left in range(missing, 0, -_STEP))
         while some := list(islice(steps, AT_ONCE)):
             await asyncio.gather(*(_consume_numbers(store, directory, step) for step in some))
-    _warn("new sequential keys may sort before these imported ones", unordered)
+    _warn("new sequential keys may sort before these imported keys", unordered)
 
 
 async def _consume_numbers(store: Client, directory: str, count: int) -> int:
@@ -198,7 +207,10 @@ async def _consume_numbers(store: Client, directory: str, count: int) -> int:
     creates = (Create(prefix, sequence="counter"),) * count
     result = await store.execute(Txn(then=(*creates, DeleteRange(prefix))))
     if not isinstance(result, TxnOk):
-        raise Refused(f"the keys were imported, but the counter of {directory!r} was not: {result}")
+        raise Refused(
+            f"the keys were imported, but the sequence counter of {directory!r} could not be "
+            f"advanced: {result}"
+        )
     last = result.results[-2]
     assert isinstance(last, PutOk)
     return int(last.key.removeprefix(prefix))

@@ -161,7 +161,7 @@ def add_if_revision(parser: argparse._ActionsContainer) -> None:
         "--if-revision",
         type=natural,
         metavar="N",
-        help="only if the key's revision is N; 0 if the key must not exist",
+        help="change the key only if its revision is N; 0 requires that the key does not exist",
     )
 
 
@@ -204,7 +204,7 @@ def life(text: str) -> float:
 
 def add_export(parser: Parser) -> None:
     """Add the arguments of `export`."""
-    about = "only keys with this prefix (default: all)"
+    about = "export only the keys with this prefix (default: all keys)"
     parser.add_argument("name", type=utf8, nargs="?", default="", metavar="PREFIX", help=about)
 
 
@@ -247,7 +247,8 @@ class Command(NamedTuple):
 COMMANDS = {
     "get": Command(
         "print the value of a key",
-        "Print the value of a key, byte for byte; a terminal also gets a newline.",
+        "Print the value of a key, byte for byte. A newline is added only if the output is a "
+        "terminal.",
         add_get,
     ),
     "put": Command(
@@ -276,13 +277,14 @@ COMMANDS = {
     ),
     "export": Command(
         "print keys as JSON, as a backup",
-        "Print all keys at one revision as JSON, which `consul kv import` reads too.",
+        "Print all keys at one revision as JSON, in a format that `consul kv import` also reads.",
         add_export,
         takes_key=False,
     ),
     "import": Command(
         "write the keys that export printed",
-        "Write the keys that `export` printed, or `consul kv export`. Other keys are not changed.",
+        "Import keys from the output of `export` or `consul kv export`. Other keys are not "
+        "changed.",
         add_import,
         read_import,
         takes_key=False,

@@ -124,7 +124,7 @@ class Cluster:
 
     async def _play(self) -> None:
         """Inject the faults in turn, indefinitely."""
-        await self._agree("everybody knows everybody")
+        await self._agree("all members know each other")
         acts = [self._freeze_shortly, self._kill_and_restart, self._leave_and_return]
         while len(self.members) > 1:
             for act in acts:
@@ -146,11 +146,13 @@ class Cluster:
         await victim.kill()
         await self._wait_for_state(victim, "dead", everybody=True)
         await asyncio.sleep(BREATH)
-        self.timeline.act(f"starting {victim.name} again on its old port; it remembers nothing")
+        self.timeline.act(
+            f"starting {victim.name} again on its old port; its previous state is lost"
+        )
         await self._come_back(victim)
 
     async def _leave_and_return(self, victim: Member) -> None:
-        self.timeline.act(f"letting {victim.name} leave properly")
+        self.timeline.act(f"letting {victim.name} leave gracefully")
         await victim.leave()
         await self._wait_for_state(victim, "left", everybody=True)
         await asyncio.sleep(BREATH)
@@ -165,7 +167,7 @@ class Cluster:
             return
         helper = self.rng.choice([member for member in self.up() if member is not victim])
         await victim.join([helper.address])
-        await self._agree("everybody knows everybody again")
+        await self._agree("all members know each other again")
 
     async def _agree(self, words: str) -> None:
         """Wait until all running local members consider each other alive."""
@@ -192,7 +194,7 @@ class Cluster:
         for member in self.members:
             if member.fate == "frozen":
                 member.thaw()
-        self.timeline.act("everybody leaves")
+        self.timeline.act("all members leave")
         self.timeline.is_over = True
         self.others = self._others()
         self.numbers = [numbers(member) for member in self.members if member.fate != NEVER]
@@ -211,7 +213,10 @@ class Cluster:
         more = ("refutations", "packets out", "kB out", "rejected", "fate")
         fates = {member.name: member.fate for member in self.members}
         rows = [(*row, fates[str(row[0])]) for row in self.numbers]
-        note = "\n\n(before the leave; each member counts from its last start)"
+        note = (
+            "\n\n(each member's counters cover the time from its last start until it began to "
+            "leave)"
+        )
         return table((*heads, *more), rows, terminal_width()) + note + self.others
 
     def _others(self) -> str:

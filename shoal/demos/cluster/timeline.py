@@ -64,16 +64,19 @@ class Timeline:
                 why = suspicion(observer, evidence)
                 self._show(observer, "SUSPECTED", node.name, node.incarnation, why)
             case SuspicionConfirmed(node, evidence):
-                confirmed = f"by {evidence.confirmed_by[-1]}, says {observer}"
+                confirmed = f"by {evidence.confirmed_by[-1]}, as reported by {observer}"
                 self._show(observer, "suspicion confirmed", node.name, node.incarnation, confirmed)
             case MemberRefuted(node, suspected_for):
-                heard = f"alive after all, {observer} hears ({suspected_for:.1f} s under suspicion)"
+                heard = (
+                    f"{observer} learns that the member is alive ({suspected_for:.1f} s under "
+                    "suspicion)"
+                )
                 self._show(observer, "refuted", node.name, node.incarnation, heard)
             case MemberFailed(node, declared_by, evidence):
                 why = failure(declared_by, evidence)
                 self._show(observer, "FAILED", node.name, node.incarnation, why)
             case MemberLeft(node):
-                self._show(observer, "left", node.name, node.incarnation, "on purpose")
+                self._show(observer, "left", node.name, node.incarnation, "graceful leave")
             case MemberUpdated(node):
                 self._show(observer, "updated", node.name, node.incarnation, f"seen by {observer}")
             case _:
@@ -82,13 +85,14 @@ class Timeline:
     def _note_other(self, observer: str, event: object) -> None:
         match event:
             case AccusationRefuted(accuser, claim, incarnation):
-                words = f"refutes {accuser}: not {claim}; now in incarnation {incarnation}"
+                words = f"refutes a {claim} message from {accuser} with incarnation {incarnation}"
                 self.say(f"{observer} {words}")
             case HealthChanged(score, previous, cause) if score > previous:
                 self.say(f"{observer} changed its local health score to {score} ({cause})")
             case NameConflict(existing, other):
                 claim = (
-                    f"{format_address(other.address)} claims it too; members need different names"
+                    f"{format_address(other.address)} uses the same name; members need different "
+                    "names"
                 )
                 self._show(observer, "name conflict", existing.name, 0, claim)
             case NodeRefused(node, reason):
@@ -127,7 +131,7 @@ def suspicion(observer: str, evidence: Evidence) -> str:
     limit = f"{evidence.timeout:.0f} s to refute"
     probe = evidence.probe
     if probe is None:
-        return f"{evidence.suspected_by} says so; {observer} gives it {limit}"
+        return f"reported by {evidence.suspected_by}; {observer} allows {limit}"
     ways = ["a ping"]
     if probe.helpers:
         ways.append(f"pings through {', '.join(probe.helpers)}")
@@ -135,7 +139,7 @@ def suspicion(observer: str, evidence: Evidence) -> str:
         ways.append("a stream ping")
     *first, last = ways
     tried = f"{', '.join(first)} and {last}" if first else last
-    return f"{observer} sent {tried} without an answer; {limit}"
+    return f"{observer} sent {tried} without a response; {limit}"
 
 
 def failure(declared_by: str, evidence: Evidence | None) -> str:

@@ -72,8 +72,8 @@ def draw_map(axes: Axes, simulation: Simulation, labels: tuple[str, ...]) -> Non
     axes.plot(*zip(points[0], points[other], strict=True), color="#222222", marker="o")
     axes.set_aspect("equal", adjustable="datalim")
     axes.set_xlabel(
-        "milliseconds\n"
-        f"a typical pair, joined by a line: estimated {estimate:.0f} ms, in truth {truth:.0f} ms"
+        f"milliseconds\na typical pair, joined by a line: estimated {estimate:.0f} ms, actual "
+        f"{truth:.0f} ms"
     )
 
 
@@ -129,7 +129,7 @@ def draw(
         title="a larger disc has a slower access link",
     )
     figure.suptitle(
-        "Network coordinates: distance on the map is round-trip time, also between nodes that "
+        "Network coordinates: distance on the map is round-trip time, even between nodes that "
         "never pinged each other",
         fontsize=14,
     )

@@ -22,12 +22,12 @@ UNITS = {"s": 1.0, "ms": 1e-3, "us": 1e-6}
 
 HEADS = (
     "profile",
-    "median",
-    "9 in 10",
-    "nearest right",
-    "in ten best",
+    "median error",
+    "p90 error",
+    "nearest found",
+    "in top 10",
     "extra RTT",
-    "moves by",
+    "drift",
 )
 
 Curve = list[tuple[int, float]]

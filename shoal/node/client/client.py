@@ -220,7 +220,9 @@ class StoreClient:
         request = encode_session_request(Register())
         answer, _ = await self._send(RequestKind.WRITE, request, until or self._until(None))
         if not isinstance(answer, Opened):
-            raise StoreRefused(f"no session was opened: {data_of(answer)!r}")
+            raise StoreRefused(
+                f"no session was opened: the server responded with {data_of(answer)!r}"
+            )
         return Session(answer.session)
 
     async def repeat(self, session: Session, serial: int, entry: bytes, until: float) -> bytes:

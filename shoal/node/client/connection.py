@@ -200,7 +200,7 @@ class ClientConnection(FramedConnection):
             parts = self._parts.setdefault(number, [])
             parts.append(data)
             if sum(map(len, parts)) > ANSWER_MAX:
-                raise WireError("a response is too long")
+                raise WireError(f"a response is too long: the limit is {ANSWER_MAX} bytes")
 
     def _watch(self) -> None:
         """Close the connection if the server stays silent while requests are pending."""

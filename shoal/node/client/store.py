@@ -39,7 +39,7 @@ LOCK_DELAY: Final = 0.25
 #: Maximum length of a recipe name in hidden keys. A longer name is hashed.
 _NAME_MAX: Final = 200
 
-_REPLACED: Final = "the store was replaced by another one, with another history"
+_REPLACED: Final = "the store was replaced by a store with a different history"
 
 
 class ShoalStore(Store):

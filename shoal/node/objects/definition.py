@@ -102,7 +102,10 @@ class Method:
         parameters = list(inspect.signature(function).parameters.values())[1:]
         for parameter in parameters:
             if parameter.kind not in _NAMED:
-                raise TypeError(f"{title} must have only parameters that can be passed by name")
+                raise TypeError(
+                    f"{title} must have only parameters that can be passed by name: no "
+                    "positional-only parameters, *args or **kwargs"
+                )
         names = tuple(parameter.name for parameter in parameters)
         for each in (*names, "return"):
             subject = f"the result of {title}" if each == "return" else f"`{each}` of {title}"

@@ -114,8 +114,16 @@ class ObjectService:
         if instances := self._replica.instances.values():
             diverged = sum(bool(each.diverged_at) for each in instances)
             blocked = sum(bool(each.problem or each.snapshot_problem) for each in instances)
-            yield gauge("shoal_objects_diverged", "Objects that differ from the leader.", diverged)
-            yield gauge("shoal_objects_blocked", "Objects that cannot run or be saved.", blocked)
+            yield gauge(
+                "shoal_objects_diverged",
+                "Replicated objects whose state differs from the leader's copy.",
+                diverged,
+            )
+            yield gauge(
+                "shoal_objects_blocked",
+                "Replicated objects that this server cannot execute or save in a snapshot.",
+                blocked,
+            )
 
     # --- threads
 

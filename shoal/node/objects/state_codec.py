@@ -136,7 +136,9 @@ class StateCodec:
         try:
             initial = cls()
         except TypeError as error:
-            raise TypeError(f"{title}() must work without arguments: {error}") from error
+            raise TypeError(
+                f"the constructor {title}() must work without arguments: {error}"
+            ) from error
         self.encode(initial)
 
     def _find_types(self) -> dict[str, Any]:

@@ -186,7 +186,10 @@ class InboundConnection(FramedConnection):
 
     def _greet(self, greeting: Hello) -> None:
         if self.session is None and not self._server.security.admits_plain(greeting, self.host):
-            raise WireError("a plaintext connection is not from a member of an older version")
+            raise WireError(
+                "the peer connected in plaintext, which is allowed only for members of an older "
+                "version"
+            )
         self._close_in(None)
         self._greeting = greeting
         self._parser.limit = FRAME_BYTES_MAX

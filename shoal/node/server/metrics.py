@@ -64,9 +64,13 @@ def store_metrics(store: ReplicatedStore, timings: Timings) -> Iterator[Family]:
     yield gauge("shoal_store_has_leader", "Whether a leader is known.", int(bool(status.leader)))
     yield gauge("shoal_store_voters", "Number of voters.", len(status.configuration.voters))
     yield gauge("shoal_store_term", "The current Raft term.", status.term)
-    yield gauge("shoal_store_applied_index", "The last applied entry.", status.applied_index)
-    yield gauge("shoal_store_commit_index", "The last committed entry.", status.commit_index)
-    yield gauge("shoal_store_last_index", "The last entry in the log.", status.last_index)
+    yield gauge(
+        "shoal_store_applied_index", "Index of the last applied log entry.", status.applied_index
+    )
+    yield gauge(
+        "shoal_store_commit_index", "Index of the last committed log entry.", status.commit_index
+    )
+    yield gauge("shoal_store_last_index", "Index of the last entry in the log.", status.last_index)
     yield gauge("shoal_store_keys", "Keys in the store.", store.replica.store.count(""))
     yield counter("shoal_store_proposals_total", "Writes proposed as the leader.", raft.proposed)
     yield counter(
@@ -75,7 +79,11 @@ def store_metrics(store: ReplicatedStore, timings: Timings) -> Iterator[Family]:
     yield counter(
         "shoal_store_elections_won_total", "Elections that this server won.", raft.elections_won
     )
-    yield _seconds("shoal_store_sync_seconds", "Time to write entries to disk.", timings.syncs)
+    yield _seconds(
+        "shoal_store_sync_seconds",
+        "Time to write log entries to disk and sync them.",
+        timings.syncs,
+    )
     yield _seconds(
         "shoal_store_commit_seconds", "Latency of writes on the leader.", timings.commits
     )

@@ -157,8 +157,9 @@ def read_tls(tls: object, *, serves: bool) -> Certificates:
             raise ValueError("tls: the context must have verify_mode=ssl.CERT_REQUIRED")
         if serves and tls.protocol is not ssl.PROTOCOL_TLS:
             raise ValueError(
-                "tls: a server also connects to others, so its context needs ssl.PROTOCOL_TLS; "
-                "or pass three files"
+                "tls: a server both accepts and opens connections, so its context needs "
+                "ssl.PROTOCOL_TLS; alternatively, pass three files: CA certificate, certificate, "
+                "key"
             )
         return GivenContext(tls)
     if not isinstance(tls, Sequence) or isinstance(tls, str) or len(tls) != 3:
@@ -168,7 +169,7 @@ def read_tls(tls: object, *, serves: bool) -> Certificates:
     try:
         return FileCertificates((tls[0], tls[1], tls[2]))
     except ssl.SSLError as error:
-        text = "they must be in PEM, as plain text without a BOM, and the key without a password"
+        text = "the files must be in PEM format without a BOM, and the key must have no password"
         raise ValueError(f"tls: can't use {', '.join(map(str, tls))}: {text}") from error
     except OSError as error:
         raise ValueError(f"tls: can't use {', '.join(map(str, tls))}: {error}") from error

@@ -30,7 +30,7 @@ def frame(body: bytes) -> bytes:
         ValueError: `body` is too long.
     """
     if len(body) > FRAME_BYTES_MAX:
-        raise ValueError(f"a frame has at most {FRAME_BYTES_MAX} bytes, not {len(body)}")
+        raise ValueError(f"a frame may have at most {FRAME_BYTES_MAX} bytes, not {len(body)}")
     return len(body).to_bytes(_LENGTH, "big") + body
 
 
@@ -80,7 +80,7 @@ class FrameParser:
         while len(buffer) >= _LENGTH:
             end = _LENGTH + int.from_bytes(buffer[:_LENGTH], "big")
             if end - _LENGTH > self.limit:
-                raise WireError("a frame is too long")
+                raise WireError("the peer sent a frame that is too long")
             if end > len(buffer):
                 break
             body = bytes(buffer[_LENGTH:end])

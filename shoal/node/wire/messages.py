@@ -89,13 +89,13 @@ def decode_hello(body: bytes) -> Hello:
     try:
         parts = msgpack.unpackb(body, use_list=False, max_array_len=8, max_map_len=0)
     except (ValueError, TypeError):
-        raise WireError("not a handshake frame") from None
+        raise WireError("the peer's first frame is not a handshake frame") from None
     match parts:
         case (2, ("server" | "client") as role, str(id_), str(cluster)) if (
             0 < len(id_) < 256 and len(cluster) <= _CLUSTER_MAX
         ):
             return Hello(role, id_, cluster)
-    raise WireError(f"not a handshake frame of version {VERSION}")
+    raise WireError(f"the peer's first frame is not a handshake frame of version {VERSION}")
 
 
 def encode_request(kind: RequestKind, number: int, data: bytes = b"") -> bytes:
@@ -110,7 +110,7 @@ def encode_request(kind: RequestKind, number: int, data: bytes = b"") -> bytes:
 def _framed(kind: int, number: int, data: bytes) -> bytes:
     size = _HEAD + len(data)
     if size > FRAME_BYTES_MAX:
-        raise ValueError(f"a frame has at most {FRAME_BYTES_MAX} bytes, not {size}")
+        raise ValueError(f"a frame may have at most {FRAME_BYTES_MAX} bytes, not {size}")
     return ((size << 72) | (kind << 64) | number).to_bytes(4 + _HEAD, "big") + data
 
 
@@ -121,7 +121,9 @@ def decode_request(body: bytes) -> tuple[int, int, bytes]:
         WireError: `body` is not a request.
     """
     if len(body) < _HEAD or body[0] > RequestKind.RELAY:
-        raise WireError("not a request")
+        raise WireError(
+            "the frame is not a request: the header is truncated or has an unknown type"
+        )
     return body[0], int.from_bytes(body[1:_HEAD], "big"), body[_HEAD:]
 
 
@@ -182,7 +184,7 @@ def decode_reply(body: bytes) -> tuple[int, Answer]:
         WireError: `body` is not a reply.
     """
     if len(body) < _HEAD:
-        raise WireError("not a reply")
+        raise WireError("the frame is not a reply: the frame is truncated or has an unknown type")
     number, data = int.from_bytes(body[1:_HEAD], "big"), body[_HEAD:]
     kind = body[0]
     if kind == _DONE:
@@ -199,4 +201,4 @@ def decode_reply(body: bytes) -> tuple[int, Answer]:
     if kind == _RETRY:
         leader, _, reason = text.partition("\0")
         return number, Retry(reason, leader or None)
-    raise WireError("not a reply")
+    raise WireError("the frame is not a reply: the frame is truncated or has an unknown type")

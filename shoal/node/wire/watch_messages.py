@@ -78,7 +78,7 @@ def decode_wait(data: bytes) -> tuple[int, float | None, bytes]:
         WireError: `data` is too short.
     """
     if len(data) < 16:
-        raise WireError("not a blocking query")
+        raise WireError("the blocking query request is truncated")
     milliseconds = int.from_bytes(data[8:16], "big")
     timeout = None if milliseconds == _FOR_LOCK else min(milliseconds / 1000, WAIT_MAX)
     return int.from_bytes(data[:8], "big"), timeout, data[16:]
@@ -102,13 +102,13 @@ def decode_watch(data: bytes) -> tuple[str, str | None, Cursor, float]:
     try:
         fields = msgpack.unpackb(data, use_list=False, max_array_len=8, max_map_len=0)
     except (ValueError, TypeError):
-        raise WireError("not a watch") from None
+        raise WireError("the watch request is malformed") from None
     match fields:
         case (str(start), (str() | None) as end, int(revision), int(seen), float(timeout)) if (
             revision > 0 and seen >= 0 and timeout > 0
         ):
             return start, end, Cursor(revision, seen), min(timeout, WAIT_MAX)
-    raise WireError("not a watch")
+    raise WireError("the watch request is malformed")
 
 
 def encode_watch_response(news: WatchResponse) -> bytes:

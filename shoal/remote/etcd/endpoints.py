@@ -110,7 +110,7 @@ class Link:
         try:
             return method.response.FromString(response)
         except DecodeError:
-            raise RpcError("INTERNAL", "the response is not a message of etcd") from None
+            raise RpcError("INTERNAL", "the response is not a valid etcd message") from None
 
 
 class Endpoints:
@@ -272,7 +272,9 @@ class Endpoints:
                 raise Refused(f"etcd at {where} rejects the user {user!r}: {error}") from None
             raise
         if not token.isascii() or not token.isprintable():
-            raise RpcError("INTERNAL", "the authentication token is invalid")
+            raise RpcError(
+                "INTERNAL", "etcd returned an authentication token that is not printable ASCII"
+            )
         link.metadata = (*_REQUIRE_LEADER, ("token", token))
 
     async def check(self) -> None:

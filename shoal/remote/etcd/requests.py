@@ -54,7 +54,7 @@ def bounds(selection: Range | Count | DeleteRange | Check) -> tuple[bytes, bytes
     """Return the `key` and the `range_end` of a selection."""
     if selection.prefix is not None:
         if selection.start is not None or selection.end is not None:
-            raise ValueError("a selection has either a prefix, or a start and an end")
+            raise ValueError("pass either `prefix`, or `start` and `end`, but not both")
         key = encode_key(selection.prefix)
         stem = key.rstrip(b"\xff")
         return key or EDGE, stem[:-1] + bytes([stem[-1] + 1]) if stem else EDGE

@@ -44,7 +44,7 @@ _HANDSHAKE: Final = {
     " requires a client certificate",
 }
 
-_REPLACED: Final = "the store was replaced by another one, with another history"
+_REPLACED: Final = "the store was replaced by a store with a different history"
 
 #: A transaction that needs no permission and changes nothing, but passes through the log.
 _EMPTY: Final[bytes] = pb.TxnRequest(success=[{"request_txn": {}}]).SerializeToString()
@@ -124,7 +124,7 @@ class EtcdStore(RemoteStore):
 
     async def _execute(self, command: Any, stale: bool, actor: str | None) -> Result:
         if actor is not None:
-            raise requests.unsupported("actor=: pass user= and password= to `connect`")
+            raise requests.unsupported("actor=; pass user= and password= to `connect` instead")
         try:
             if isinstance(command, Put) and _is_plain(command):
                 request = requests.put_request(command, {}).SerializeToString()
@@ -159,7 +159,10 @@ class EtcdStore(RemoteStore):
                 return result
             builder.absent = reader.absent | (builder.absent - reader.present)
             request = builder.build(txn)
-        raise NoAnswer("the keys of the conditional deletions keep changing", sent=True)
+        raise NoAnswer(
+            "the keys of the transaction's conditional deletions changed during every attempt",
+            sent=True,
+        )
 
     async def _keys(self, command: Keys, stale: bool) -> Result:
         """List key names.
@@ -267,7 +270,7 @@ class EtcdStore(RemoteStore):
             # A leader renews leases without a quorum, so a deposed leader may have responded.
             if (await self._header()).raft_term <= response.header.raft_term:
                 return True
-        raise NoAnswer("the leader keeps changing", sent=True)
+        raise NoAnswer("the leader changed during every attempt to renew the lease", sent=True)
 
     async def lease_ttl(self, session: str) -> float | None:
         """Return the seconds for which a lease was granted; None if it has expired."""

@@ -143,7 +143,7 @@ class WatchStream:
         if self._active:
             self._stream.send(_PROGRESS)
         elif not self._creating and not self._was_used:  # the stream's threads slow other calls
-            self.close(RpcError("CANCELLED", "the stream is unused"))
+            self.close(RpcError("CANCELLED", "the watch stream was closed because it was idle"))
         self._was_used = False
 
     def close(self, reason: RpcError) -> None:
@@ -166,7 +166,7 @@ class WatchStream:
         try:
             response = pb.WatchResponse.FromString(message)
         except DecodeError:
-            self.close(RpcError("INTERNAL", "the response is not a message of etcd"))
+            self.close(RpcError("INTERNAL", "the response is not a valid etcd message"))
             return
         if response.created and self._creating:
             self._confirm(self._creating.popleft(), response)

@@ -51,8 +51,8 @@ GUARDED: Final = (
     (os, "system", "a subprocess"),
     (os, "fork", "a subprocess"),
     (os, "posix_spawn", "a subprocess"),
-    (signal, "alarm", "an alarm"),
-    (signal, "setitimer", "an alarm"),
+    (signal, "alarm", "an alarm signal"),
+    (signal, "setitimer", "an alarm signal"),
 )
 
 _BOOTSTRAP: Final[Any] = importlib._bootstrap  # noqa: SLF001 - there is no public hook

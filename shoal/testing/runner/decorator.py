@@ -96,7 +96,7 @@ def faults(
     names = tuple(f"n{number}" for number in range(1, servers + 1))
     chosen = range(1, seeds + 1) if isinstance(seeds, int) else tuple(seeds)
     if not names or not chosen:
-        raise ValueError(f"a test needs a server and a seed at least; got {servers=}, {seeds=}")
+        raise ValueError(f"a test needs at least one server and one seed; got {servers=}, {seeds=}")
     excluded = frozenset([without] if isinstance(without, str) else without)
     if unknown := sorted(excluded - KINDS.keys()):
         raise ValueError(f"unknown kind of fault {unknown[0]!r}; the kinds are {list(KINDS)}")

@@ -35,7 +35,10 @@ def sometimes(condition: object, name: str) -> None:
         TypeError: `name` is not a string, or `condition` is a function.
     """
     if not isinstance(name, str) or callable(condition):
-        raise TypeError("sometimes() takes the value of a condition, then its name as a string")
+        raise TypeError(
+            "sometimes() takes the value of a condition (not a function), then the condition's "
+            "name as a string"
+        )
     if (world := Running.world) is not None and not world.loop.is_ending:
         world.conditions[name] = world.conditions.get(name, False) or bool(condition)
 
@@ -101,8 +104,9 @@ def verify(seeds: Sequence[Coverage]) -> None:
     __tracebackhide__ = True
     if never := [repr(name) for name, number in _held(seeds).items() if not number]:
         raise AssertionError(
-            f"never true in {_plural(len(seeds), 'seed')}: {', '.join(never)}; use more seeds, a "
-            "longer run, or a workload that reaches this situation"
+            f"these `sometimes` conditions were never true in {_plural(len(seeds), 'seed')}: "
+            f"{', '.join(never)}; use more seeds, a longer run, or a workload that reaches this "
+            "situation"
         )
     if not any(seed.injected for seed in seeds):
         warnings.warn(

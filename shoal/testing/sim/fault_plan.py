@@ -53,7 +53,7 @@ class Fault:
 
     def __str__(self) -> str:
         text = KINDS[self.kind].text.format(self.seconds, host=self.host)
-        return f"{text} (after letting {self.skip} of these calls pass)" if self.skip else text
+        return f"{text} (after skipping {self.skip} such calls)" if self.skip else text
 
     def happen(self, world: World, start: Start) -> None:
         """Inject the fault, and schedule its end."""
@@ -419,7 +419,7 @@ KINDS: Final = {
     ),
     "reset": FaultKind("reset the TCP connections of {host}", _reset, (0.0, 0.0)),
     "watch": FaultKind(
-        "let the watches of {host} fall behind for {:g} s, then lose them", _watch, (1.0, 8.0)
+        "let the watches of {host} fall behind for {:g} s, then cancel them", _watch, (1.0, 8.0)
     ),
 }
 

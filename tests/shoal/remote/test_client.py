@@ -43,7 +43,7 @@ def test_urls(text, normal):
         ("etcds://db", {"tls": __file__}, "must be in PEM"),
         ("etcds://db", {"tls": ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)}, "cannot use an ssl"),
         ("etcd://db", {"key": bytes(32)}, "key= applies to shoal://"),
-        ("etcd://db", {"user": "u"}, "needs a password"),
+        ("etcd://db", {"user": "u"}, "must be given together"),
         ("etcd://u:secret@db", {"user": "v"}, "not both"),
         ("shoal://u:secret@db", {}, "apply to etcd"),
         ("shoal://db", {"timeout": float("inf")}, "finite"),

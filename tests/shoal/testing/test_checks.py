@@ -43,7 +43,7 @@ def test_each_job_is_done_once() -> None:
 
     with pytest.raises(AssertionError, match=r"more than once: 1$"):
         does("does job 1", "does job 2", "does job 1").check_once(r"job (\d)")
-    with pytest.raises(AssertionError, match=r"never done: 3$"):
+    with pytest.raises(AssertionError, match=r"never printed: 3$"):
         does("does job 1", "does job 2").check_once(r"job (\d)", of=[1, 2, 3])
     with pytest.raises(AssertionError, match="no printed line matches 'jobb'"):
         does("does job 1").check_once("jobb")
@@ -212,7 +212,7 @@ def test_nothing_acknowledged_is_lost() -> None:
 
     with pytest.raises(Failed) as failed:
         run(lambda cluster: cluster.check_kept(r"accepts (\S+)"))
-    assert str(failed.value.__cause__).startswith("lost: n2.1")
+    assert str(failed.value.__cause__).startswith("these acknowledged values were lost: n2.1")
 
 
 @pytest.mark.slow

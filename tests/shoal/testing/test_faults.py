@@ -337,4 +337,4 @@ def test_copies_that_differ_are_found() -> None:
 
     with pytest.raises(Failed) as failed:
         play(test, 1, NAMES)
-    assert "the copies differ" in str(failed.value.__cause__)
+    assert "copies differ" in str(failed.value.__cause__)

@@ -166,5 +166,5 @@ def test_a_forgotten_await_does_not_pass() -> None:
 
 @pytest.mark.parametrize("none", [{"seeds": 0}, {"seeds": []}, {"servers": 0}])
 def test_a_test_that_would_run_nothing_is_refused(none: dict[str, Any]) -> None:
-    with pytest.raises(ValueError, match="needs a server and a seed"):
+    with pytest.raises(ValueError, match="at least one server and one seed"):
         faults(**none)

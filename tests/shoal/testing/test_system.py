@@ -63,12 +63,12 @@ def port(url: str) -> int:
     ("use", "instead"),
     [
         (lambda _: ThreadPoolExecutor().submit(time.sleep, 1.0).result(), "`asyncio.to_thread`"),
-        (lambda _: ProcessPoolExecutor().submit(time.time), "pass a function"),
-        (lambda _: multiprocessing.Process(target=time.time).start(), "pass a function"),
-        (lambda _: multiprocessing.get_context("spawn").Pool(1), "pass a function"),
-        (lambda _: os.system("true"), "pass a function"),
-        (lambda _: subprocess.run(["true"]), "pass a function"),  # noqa: PLW1510
-        (lambda _: asyncio.create_subprocess_exec("true"), "pass a function"),
+        (lambda _: ProcessPoolExecutor().submit(time.time), "as a function"),
+        (lambda _: multiprocessing.Process(target=time.time).start(), "as a function"),
+        (lambda _: multiprocessing.get_context("spawn").Pool(1), "as a function"),
+        (lambda _: os.system("true"), "as a function"),
+        (lambda _: subprocess.run(["true"]), "as a function"),  # noqa: PLW1510
+        (lambda _: asyncio.create_subprocess_exec("true"), "as a function"),
         (lambda _: signal.alarm(1), "`asyncio.timeout`"),
         (lambda _: asyncio.open_connection("payments.invalid", 80), 'the host "test"'),
         (lambda _: asyncio.open_unix_connection("socket"), "use TCP"),

@@ -148,7 +148,7 @@ def test_checks_also_fail_under_python_o(tmp_path):
     done = subprocess.run(
         [sys.executable, "-O", "-c", OPTIMISED], capture_output=True, text=True, check=False
     )
-    assert "AssertionError: more than once: 1" in done.stderr
+    assert "AssertionError: these values were printed more than once: 1" in done.stderr
 
 
 def test_an_installed_program_has_its_globals_to_itself(tmp_path, monkeypatch):
@@ -224,5 +224,5 @@ def test_the_summary_counts_only_faults_that_took_effect(capsys, tmp_path):
 def test_misuse_is_reported():
     with pytest.raises(ValueError, match="unknown kind of fault 'disc'"):
         faults(without=["disc"])
-    with pytest.raises(TypeError, match="then its name"):
+    with pytest.raises(TypeError, match="then the condition's name"):
         sometimes("name", True)
