@@ -162,7 +162,7 @@ class Session:
 
     @contextmanager
     def waiting(self) -> Iterator[None]:
-        """Count one user as a waiter instead of a holder for the duration of a `with` block."""
+        """Count one user of the session as a waiter, not a holder, during a `with` block."""
         self._waiters += 1
         try:
             yield

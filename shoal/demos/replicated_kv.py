@@ -146,7 +146,7 @@ class Load:
         self.written_at = time.monotonic()
 
     async def run(self, seed: int) -> None:
-        """Run all clients until `is_over`."""
+        """Run all clients until `is_over` is set."""
         async with asyncio.TaskGroup() as group:
             for number in range(CLIENTS):
                 group.create_task(self._use(number, Random(f"{seed} {number}")))

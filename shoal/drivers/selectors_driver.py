@@ -255,7 +255,7 @@ class Driver(Generic[_M]):
             self._end(stream)
 
     def _end(self, stream: Stream) -> None:
-        """Report a closed stream to the state machine, once."""
+        """Report a closed stream to the state machine, unless it was already reported."""
         if not stream.ended:
             stream.ended = True
             self.call(self.machine.stream_closed, stream.number)

@@ -43,7 +43,7 @@ class Selector(selectors.DefaultSelector):
         self.is_waiting = self.is_back = False
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        """Wait for events."""
+        """Wait for I/O events, and release the lock during the wait."""
         # Set the flag first, because other threads check the flag after posting.
         self.is_waiting = True
         if self._turn():

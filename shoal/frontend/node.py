@@ -98,7 +98,7 @@ class FrontendNode(NodeCore):
         return self._service.timings
 
     def force_leave(self, name: str) -> None:
-        """Declare that a failed member has left; a live member is not affected."""
+        """Mark a failed member as left; a live member is not affected."""
         known = [each for each in self.machine.servers.values() if each.name == name]
         if known and not known[0].is_alive:
             self._call(self.machine.force_leave, name)

@@ -339,7 +339,7 @@ class SerfAgent(Routing):
         self.events.member_updated(own.name, own.address, self.events.meta, own.versions, self._now)
 
     def change_key(self, change: KeyChange, key: bytes, now: float) -> int:
-        """Install, use or remove a key on all members; `KeysAnswered` reports the result."""
+        """Install, activate or remove a key on all members; `KeysAnswered` reports the result."""
         method = {
             KeyChange.INSTALL: self.events.install_key,
             KeyChange.USE: self.events.use_key,

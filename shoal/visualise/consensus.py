@@ -35,7 +35,7 @@ def split_vote(director: Director) -> None:
 
 
 def _led(director: Director) -> tuple[Cluster, str]:
-    """Return a cluster with a leader and some entries."""
+    """Return a cluster that has a leader and some log entries."""
     cluster = director.consensus()
     leader = cluster.elect()
     cluster.propose(b"a", b"b")

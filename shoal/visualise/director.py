@@ -33,7 +33,7 @@ class Director:
         self.nodes = nodes
 
     def consensus(self, *, servers: int | None = None, **options: Any) -> Consensus:
-        """Return a recorded cluster of running Raft servers."""
+        """Return a simulated cluster of running Raft servers, and record its trace."""
         cluster = Consensus(
             seed=self.film.seed,
             config=raft.Config(
@@ -48,7 +48,7 @@ class Director:
         return cluster
 
     def membership(self, title: str = "", **options: Any) -> Membership:
-        """Return a recorded cluster of members that have already joined."""
+        """Return a simulated cluster of members that have already joined, and record its trace."""
         usual: dict[str, Any] = {"push_pull_interval": 0, "compression": False}
         cluster = Membership(
             seed=self.film.seed,
@@ -61,7 +61,7 @@ class Director:
         return cluster
 
     def events(self) -> Events:
-        """Return a recorded cluster of `serfevents` members that have already joined."""
+        """Return a simulated cluster of joined `serfevents` members, and record its trace."""
         cluster = Events(
             seed=self.film.seed,
             config=serfevents.Config(),

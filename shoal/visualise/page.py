@@ -50,7 +50,7 @@ def _part(name: str) -> str:
 
 
 def _film(film: Film) -> Record:
-    """Return a replay in the format of the page's script; each sentence is stored once."""
+    """Return a replay in the format of the page's script; each distinct caption is stored once."""
     words: dict[str, int] = {}
     stages = [_stage(stage, words) for stage in film.stages]
     return {

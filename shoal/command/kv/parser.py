@@ -215,7 +215,7 @@ def add_import(parser: Parser) -> None:
 
 
 def read_import(options: argparse.Namespace) -> None:
-    """Parse the whole file first, so that nothing is written if a key is malformed."""
+    """Parse the whole export file first, so that nothing is imported if a key is malformed."""
     from shoal.command.kv.backup import read_backup  # noqa: PLC0415 - only for imports
 
     options.puts = read_backup(None if options.name == "-" else options.name)

@@ -123,7 +123,7 @@ class Cluster:
         return True
 
     async def _play(self) -> None:
-        """Inject the faults in turn, indefinitely."""
+        """Inject the sequence of faults, and repeat the sequence indefinitely."""
         await self._agree("all members know each other")
         acts = [self._freeze_shortly, self._kill_and_restart, self._leave_and_return]
         while len(self.members) > 1:

@@ -136,7 +136,7 @@ class PeerConnection(FramedConnection):
         raise WireError("a server sent a frame on a send-only connection")
 
     def pause_writing(self) -> None:
-        """Keep reading; `send` drops messages when the write buffer is full."""
+        """Do nothing, because `send` drops messages when the write buffer is full."""
 
     def _connect(self) -> None:
         address = self._find()
