@@ -155,7 +155,7 @@ def test_cluster_and_system_errors_print_one_line(capsys: Captured) -> None:
 
 
 @pytest.mark.slow
-def test_a_consul_without_its_extra_says_what_to_install() -> None:
+def test_consul_command_names_the_missing_extra() -> None:
     without = "import sys; sys.modules['re2'] = None; from shoal.command.main import main; "
     line = [sys.executable, "-c", f"{without}sys.exit(main(['consul', 'agent', '-dev']))"]
     ended = subprocess.run(

@@ -192,7 +192,7 @@ def test_one_server_of_three_repairs_itself_after_every_kind_of_damage(tmp_path)
     play(story)
 
 
-def test_a_damaged_server_does_not_elect_one_that_lacks_acknowledged_writes(tmp_path):
+def test_a_damaged_server_never_elects_a_peer_without_acknowledged_writes(tmp_path):
     async def story():
         async with AsyncExitStack() as stack:
             n1, _, n3 = await three(stack, tmp_path)

@@ -134,7 +134,7 @@ def test_a_cluster_that_starts_later_is_found_by_its_name(monkeypatch: pytest.Mo
 
 
 @pytest.mark.slow
-def test_an_explicit_join_that_reaches_nobody_says_why_and_what_to_do() -> None:
+def test_a_failed_explicit_join_reports_the_cause_and_a_remedy() -> None:
     async def story() -> None:
         port = free_port()
         async with member("a") as a:

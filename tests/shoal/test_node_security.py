@@ -57,7 +57,7 @@ async def ask(address: Address, context: ssl.SSLContext | None = None) -> list[b
 
 @pytest.mark.slow
 @pytest.mark.parametrize("encrypts", [False, True], ids=["in plain", "with another certificate"])
-def test_nobody_reads_the_store_without_the_key(tmp_path: Path, *, encrypts: bool) -> None:
+def test_reading_the_store_requires_the_key(tmp_path: Path, *, encrypts: bool) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if encrypts else None
     if context is not None:
         context.check_hostname = False

@@ -147,7 +147,7 @@ def test_a_node_serves_every_event_loop_of_its_process(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_the_lock_error_tells_this_process_from_another_process(
+def test_the_lock_error_distinguishes_this_process_from_others(
     server: shoal.sync.Node, tmp_path: Path
 ) -> None:
     with pytest.raises(shoal.CannotStart, match="in use by this process: close the node"):

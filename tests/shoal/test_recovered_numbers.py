@@ -44,7 +44,7 @@ async def fencing_token(client):
 
 @pytest.mark.parametrize("clock", [0, 1_800_000_000 * 10**9])
 @pytest.mark.parametrize("known", [0, MARGIN, 2**52])
-def test_the_next_number_is_far_ahead_whatever_the_clock_says(monkeypatch, clock, known):
+def test_recovered_revision_is_far_ahead_for_any_clock_value(monkeypatch, clock, known):
     monkeypatch.setattr("time.time_ns", lambda: clock)
 
     assert known + MARGIN <= above_lost_numbers(known) < 2**53

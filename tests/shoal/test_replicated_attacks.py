@@ -235,7 +235,7 @@ def test_a_failed_transaction_is_reported_even_if_its_error_is_large() -> None:
     assert [error.code for error in result.errors] == ["cas_mismatch"] * 2
 
 
-def test_a_write_that_is_undone_by_a_read_nobody_would_see_stays_undone() -> None:
+def test_a_failing_read_in_a_transaction_rolls_back_its_write() -> None:
     replica = filled()
     reads = (Range(prefix=""), Range(prefix=""), Range("", revision=999))
     for index, (bad, code) in enumerate(

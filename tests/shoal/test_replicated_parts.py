@@ -296,7 +296,7 @@ def test_a_command_that_is_sent_twice_is_executed_once() -> None:
     assert isinstance(decode_result(first.result), PutOk)
 
 
-def test_reads_are_answered_from_what_was_committed() -> None:
+def test_reads_return_committed_state() -> None:
     alone = Alone().led()
     alone.execute(alone.session().command(encode_command(Put("a", b"1")))[1])
 

@@ -188,7 +188,7 @@ def test_agents_that_know_each_other_from_the_start_know_themselves_best(seed: i
 
 
 @pytest.mark.slow
-def test_an_event_reaches_everybody_once(seed: int) -> None:
+def test_an_event_reaches_each_member_once(seed: int) -> None:
     cluster = run(seed)
     cluster.conditions(loss=0.1, duplication=0.1)
 
@@ -285,7 +285,7 @@ def test_a_leave_can_be_called_off(seed: int) -> None:
     assert told(cluster, Left) == []
 
 
-def test_a_new_address_is_known_to_everybody_ourselves_included(seed: int) -> None:
+def test_a_new_address_reaches_all_members_including_its_owner(seed: int) -> None:
     cluster = run(seed)
     everybody = set(cluster.machines)
 
@@ -376,7 +376,7 @@ def test_an_agent_that_returns_is_alive_again(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_an_agent_rejoins_its_earlier_cluster_by_itself(seed: int) -> None:
+def test_an_agent_rejoins_its_cluster_automatically(seed: int) -> None:
     cluster = run(seed)
     earlier = cluster.machine("n2").events.members
     gone = Alive("gone", ("10.9.9.9", 7946))
@@ -437,7 +437,7 @@ def test_coordinates_predict_round_trips(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_keys_are_rotated_while_everybody_talks(seed: int) -> None:
+def test_keys_are_rotated_under_traffic(seed: int) -> None:
     cluster = run(seed, encrypted)
 
     for change, key in (
@@ -464,7 +464,7 @@ def test_keys_are_rotated_while_everybody_talks(seed: int) -> None:
         (KeyChange.REMOVE, KEY, "Removing the primary key is not allowed"),
     ],
 )
-def test_a_change_of_keys_that_fails_says_why(
+def test_a_failed_key_change_reports_the_cause(
     seed: int, change: KeyChange, key: bytes, text: str
 ) -> None:
     cluster = run(seed, encrypted, count=2)
@@ -549,7 +549,7 @@ def test_an_application_may_refuse_a_member_and_a_whole_join(seed: int) -> None:
     assert [each.contacted for name, each in told(cluster, JoinFinished) if name == "n1"] == [0]
 
 
-def test_what_membership_can_not_send_is_reported(seed: int) -> None:
+def test_an_oversized_broadcast_emits_not_sent(seed: int) -> None:
     events = EVENTS.changed(user_event_size_limit=9000)
     machine = SerfAgent("a", ("10.0.0.1", 7946), MEMBERSHIP, events, rng=Random(seed), now=0.0)
 
@@ -577,7 +577,7 @@ def test_everything_can_be_dumped(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_a_storm_leaves_everybody_in_agreement(seed: int) -> None:
+def test_members_converge_after_a_storm(seed: int) -> None:
     cluster = run(seed, tagged)
     cluster.conditions(loss=0.2, duplication=0.1, reordering=0.1)
     rng = Random(seed)

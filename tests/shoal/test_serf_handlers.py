@@ -90,7 +90,7 @@ def test_a_filter_of_no_kind_is_refused(text: str) -> None:
         parse_filters(text)
 
 
-def test_a_filter_admits_what_it_names() -> None:
+def test_a_filter_admits_matching_events() -> None:
     happenings = (JOINED, DEPLOY, LOAD)
 
     def admitted(kind: str, name: str = "") -> list[bool]:
@@ -111,7 +111,7 @@ def test_events_have_serfs_names() -> None:
     assert titles == ["member-join", "user-event: deploy", "query: load"]
 
 
-def test_a_script_is_named_with_what_it_is_for() -> None:
+def test_a_handler_is_parsed_into_filters_and_a_script() -> None:
     assert parse_script("x.sh") == (Script(Filter("*"), "x.sh"),)
     assert parse_script("user:a,query=x.sh a=b") == (
         Script(Filter("user", "a"), "x.sh a=b"),
@@ -173,7 +173,7 @@ def test_scripts_run_in_the_order_of_events(tmp_path: Path) -> None:
     assert file.read_text().split("\n") == ["member-join a", "2", "user a deploy", "1", ""]
 
 
-def test_what_a_script_prints_for_a_query_is_the_response() -> None:
+def test_a_scripts_output_is_the_query_response() -> None:
     host = Host("query:load=cat; echo err >&2")
 
     host.run(LOAD, until=lambda host: host.responses)

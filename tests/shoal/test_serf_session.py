@@ -332,7 +332,7 @@ def test_no_bytes_raise(attempt: int, seed: int) -> None:
         assert session.over or len(requests) <= len(REQUESTS) * 4
 
 
-def test_queries_that_nobody_responds_to_are_forgotten_at_last() -> None:
+def test_queries_without_a_response_are_eventually_evicted() -> None:
     session = greeted()
 
     numbers = [session.expect_response(query) for query in range(PENDING_MAX + 2)]

@@ -65,7 +65,7 @@ def disk(tmp_path: Path) -> Disk:
     return Disk(tmp_path / "snapshot")
 
 
-def test_what_was_appended_is_recovered(disk: Disk) -> None:
+def test_appended_records_are_recovered(disk: Disk) -> None:
     async def work() -> None:
         first = disk.open()
         for record in (Alive("a", ADDRESS), Alive("b", ADDRESS), NotAlive("b"), EventClock(7)):
@@ -184,7 +184,7 @@ MANY = tuple(Alive(f"member-{number:03}", ADDRESS) for number in range(400))
 
 
 @pytest.mark.parametrize("room", [0, 100, 9000])
-def test_what_was_appended_to_a_full_disk_is_written_once_there_is_space(
+def test_records_are_written_once_a_full_disk_has_space(
     disk: Disk, monkeypatch: pytest.MonkeyPatch, room: int
 ) -> None:
     quick(monkeypatch, retry=0.01)
@@ -224,7 +224,7 @@ def test_a_leave_after_the_disk_was_full_does_not_wait_for_the_next_try(
     disk.run(work)
 
 
-def test_a_disk_that_stays_full_keeps_what_was_there_and_no_half_lines(disk: Disk) -> None:
+def test_a_full_disk_keeps_old_records_and_no_partial_lines(disk: Disk) -> None:
     async def work() -> None:
         file = disk.open()
         file.append(MANY[0])

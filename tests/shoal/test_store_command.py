@@ -227,7 +227,7 @@ def test_invalid_input_is_rejected_immediately(
     assert complaint in capsys.readouterr().err
 
 
-def test_what_is_exported_can_be_imported_elsewhere(
+def test_an_export_can_be_imported_elsewhere(
     at: list[str], tmp_path: Path, capsys: Captured
 ) -> None:
     for words in (["a", "1"], ["\u65e5", "\udcff"], ["b", "2", "--ttl", "1000"]):

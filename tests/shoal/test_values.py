@@ -62,7 +62,7 @@ def test_a_key_may_be_in_the_alphabet_for_urls() -> None:
         ("", "has 0 bytes"),
     ],
 )
-def test_what_is_not_a_key_is_refused_without_being_shown(text: str, complaint: str) -> None:
+def test_an_invalid_key_is_rejected_without_being_shown(text: str, complaint: str) -> None:
     with pytest.raises(ValueError, match=complaint) as refused:
         read_key(text)
 

@@ -118,7 +118,7 @@ def test_a_conflict_is_repaired(number: int) -> None:
 
 
 @pytest.mark.slow
-def test_each_scenario_of_raft_has_what_it_is_about() -> None:
+def test_each_raft_scenario_shows_its_topic() -> None:
     assert any("&&" in each.get("members", "") for each in records("joint-change"))
     assert events(records("snapshot"), "SnapshotInstalled")
     assert messages(records("transfer"), "TimeoutNow")
@@ -129,7 +129,7 @@ def test_each_scenario_of_raft_has_what_it_is_about() -> None:
 
 
 @pytest.mark.slow
-def test_each_scenario_of_swim_has_what_it_is_about() -> None:
+def test_each_swim_scenario_shows_its_topic() -> None:
     probes = records("indirect-probe")
     confirmed = events(records("suspicion"), "SuspicionConfirmed")
 

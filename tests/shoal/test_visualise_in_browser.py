@@ -74,7 +74,7 @@ def test_every_scenario_plays_to_its_end(chromium: Browser, tmp_path: Path) -> N
     assert chromium.errors == []
 
 
-def test_keys_step_through_what_happens(chromium: Browser, election: str) -> None:
+def test_arrow_keys_step_through_the_replay(chromium: Browser, election: str) -> None:
     chromium.open(election)
     chromium.press("Home")
     first = moment(chromium)

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.real_time
 
 
 @pytest.mark.slow
-def test_a_call_without_any_server_says_that_it_knows_none(
+def test_a_call_reports_that_no_server_is_known(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr("shoal.node.client.client.TOLD_AFTER", 0.05)

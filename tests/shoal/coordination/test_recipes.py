@@ -276,7 +276,7 @@ async def test_polling_contenders_do_not_block_each_other(node):
 
 
 @simulated
-async def test_a_dead_holder_leaves_no_key_but_keeps_what_it_stored(node):
+async def test_dead_holders_lock_keys_are_deleted_unless_they_hold_data(node):
     await node.put("stored", b"precious")
     async with client(node) as other:
         for name in ("job", "written", "stored"):
@@ -485,7 +485,7 @@ async def test_increments_are_exact_on_a_server_that_does_not_predict(node):
 
 
 @simulated
-async def test_a_counter_refuses_what_is_not_a_number(node):
+async def test_a_counter_rejects_non_numeric_values(node):
     for value in (b"", b"many", b"1.5", b"%d" % (2**63 - 1)):
         await node.put("orders", value)
         with pytest.raises(ValueError, match="counter"):

@@ -80,7 +80,7 @@ async def shop(name: str, others: Sequence[str], pay: Callable[[str], None]) -> 
 
 
 @faults(seeds=1)
-async def test_a_program_gets_what_the_test_gives_it_beside_its_hosts(cluster: Cluster) -> None:
+async def test_a_program_receives_arguments_bound_with_partial(cluster: Cluster) -> None:
     paid: list[str] = []
     await cluster.run(partial(shop, pay=paid.append), virtual_minutes=0.1)
     assert sorted(paid) == ["n1 2", "n2 2", "n3 2"]

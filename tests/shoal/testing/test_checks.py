@@ -216,7 +216,7 @@ def test_nothing_acknowledged_is_lost() -> None:
 
 
 @pytest.mark.slow
-def test_what_comes_after_the_run_need_not_be_there() -> None:
+def test_check_kept_ignores_values_printed_after_the_run() -> None:
     """The program runs on while the test reads, and also while it looks at what it has read."""
 
     async def program() -> None:
@@ -236,7 +236,7 @@ def test_what_comes_after_the_run_need_not_be_there() -> None:
 
 
 @pytest.mark.slow
-def test_what_was_accepted_last_may_be_done_a_while_after_the_run() -> None:
+def test_check_kept_waits_for_values_accepted_late_in_the_run() -> None:
     done = []
 
     async def program() -> None:

@@ -24,7 +24,7 @@ async def test_each_second_runs_once(cluster: shoal.testing.Cluster) -> None:
 
 
 @pytest.mark.parametrize("name", ["live_settings", "seats", "work_queue"])
-def test_without_arguments_it_says_what_it_wants(
+def test_an_example_without_arguments_prints_its_usage(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = str(Path(cron.__file__).with_name(f"{name}.py"))

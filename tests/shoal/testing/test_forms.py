@@ -34,7 +34,7 @@ async def test_brackets_may_be_left_out(cluster: Cluster) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("hosts", [{"n1", "n2"}])
 @faults(servers=2, seeds=1)
-async def test_what_else_a_test_takes_comes_from_the_runner(
+async def test_other_parameters_come_from_the_test_runner(
     hosts: set[str], cluster: Cluster, minutes: float
 ) -> None:
     await cluster.run(program, virtual_minutes=minutes)
@@ -69,7 +69,7 @@ async def test_mocks_are_passed(cluster: Cluster, inner: mock.Mock, outer: mock.
 @settings(max_examples=2)
 @given(hosts=st.just(3))
 @faults(seeds=1)
-async def test_hypothesis_passes_what_it_draws(cluster: Cluster, hosts: int) -> None:
+async def test_hypothesis_passes_its_drawn_values(cluster: Cluster, hosts: int) -> None:
     await cluster.run(program, virtual_minutes=0.1)
     assert len(cluster.printed) == hosts
 

@@ -87,7 +87,7 @@ class TestMethods:
         self.till = Till()
 
     @faults(seeds=3)
-    async def test_what_setup_makes(self, cluster: Cluster) -> None:
+    async def test_setup_state_is_fresh_for_each_seed(self, cluster: Cluster) -> None:
         await cluster.run(partial(program, pay=self.till.pay), virtual_minutes=0.1)
         assert len(self.till.payers) == self.till.count == 3
 
@@ -98,7 +98,7 @@ class TestUnit(unittest.TestCase):
         self.cleaned: list[str] = []
 
     @faults(seeds=3)
-    async def test_what_set_up_makes(self, cluster: Cluster) -> None:
+    async def test_set_up_runs_for_each_seed(self, cluster: Cluster) -> None:
         self.addCleanup(self.cleaned.append, "once for each run")
         await cluster.run(partial(program, pay=self.till.pay), virtual_minutes=0.1)
         self.runs += 1

@@ -131,7 +131,7 @@ def test_nothing_of_a_module_is_shared_by_processes(app: ModuleType, kind: str) 
 shop: Any = None  # as by `import shop`
 
 
-def test_a_program_knows_what_the_test_hands_to_it(
+def test_a_program_recognises_classes_that_the_test_passes(
     app: ModuleType, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As if both had one copy of the module."""
@@ -158,7 +158,7 @@ def test_a_program_knows_what_the_test_hands_to_it(
     assert sorted(asked) == ["n1", "n1", "n2", "n2"]
 
 
-def test_what_a_test_patches_holds_in_each_process(
+def test_a_tests_patches_apply_in_each_process(
     app: ModuleType, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     @shoal.testing.faults(seeds=1)
@@ -178,7 +178,7 @@ def test_what_a_test_patches_holds_in_each_process(
         test()
 
 
-def test_a_library_has_for_each_process_what_that_has_registered(
+def test_a_librarys_registry_is_separate_for_each_process(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     installed = tmp_path / "site-packages"

@@ -85,7 +85,7 @@ def test_functions_may_block() -> None:
     assert "<lambda> is blocking" in str(failed.value.exceptions)
 
 
-def test_a_call_shows_what_is_called() -> None:
+def test_the_repr_of_a_call_names_its_function() -> None:
     assert repr(Call(1.0, "n1", take_well, (2,))) == "<at 1 s, n1: take_well(2)>"
     assert "take_well" in repr(Call(1.0, "n1", partial(take_well), (2,)))
 

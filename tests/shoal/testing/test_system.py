@@ -78,7 +78,7 @@ def port(url: str) -> int:
         (lambda url: socket.create_connection(("localhost", port(url))), "`asyncio.to_thread`"),
     ],
 )
-def test_what_cannot_be_simulated_says_what_to_use(
+def test_unsupported_features_name_an_alternative(
     use: Callable[[str], Any], instead: str, url: str
 ) -> None:
     async def program() -> None:

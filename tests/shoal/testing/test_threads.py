@@ -171,9 +171,7 @@ def cancel_timer() -> object:
         (cancel_timer, True),
     ],
 )
-def test_what_waits_for_threads_waits_in_virtual_time(
-    wait: Callable[[], object], result: object
-) -> None:
+def test_thread_primitives_wait_in_virtual_time(wait: Callable[[], object], result: object) -> None:
     def program() -> None:
         print(wait(), round(time.monotonic(), 3))
 
@@ -218,7 +216,7 @@ def test_the_end_of_a_test_is_no_error_of_its_threads(caplog: pytest.LogCaptureF
     assert not caplog.records
 
 
-def test_async_programs_have_threads_for_what_blocks() -> None:
+def test_async_programs_can_run_blocking_calls_in_threads() -> None:
     async def program(name: str) -> None:
         async with shoal.Node(name, directory=name) as node:
             loop = asyncio.get_running_loop()

@@ -151,7 +151,7 @@ def test_checks_also_fail_under_python_o(tmp_path):
     assert "AssertionError: these values were printed more than once: 1" in done.stderr
 
 
-def test_an_installed_program_has_its_globals_to_itself(tmp_path, monkeypatch):
+def test_an_installed_program_has_separate_globals(tmp_path, monkeypatch):
     site = tmp_path / "site-packages"
     write_module(monkeypatch, site, "office_state", "numbers = iter(range(9))")
     source = "import office_state\nasync def main(): print(next(office_state.numbers))"
