@@ -53,7 +53,7 @@ def parse_script(text: str) -> tuple[Script, ...]:
     if not equals:
         filters, command = "", text
     if not command.strip():
-        raise ValueError(f"the event handler {text!r} names no script")
+        raise ValueError(f"{text!r} names no script")
     filters = ",".join(word.strip() for word in filters.split(","))
     try:
         return tuple(Script(wanted, command.strip()) for wanted in parse_filters(filters))

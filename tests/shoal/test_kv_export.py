@@ -75,5 +75,5 @@ def test_a_counter_that_cannot_be_advanced_is_an_error():
     local = Local()
     local.store.apply(Configure(Config(operations_max=2)))
 
-    with pytest.raises(Refused, match="the counter of 'jobs/'"):
+    with pytest.raises(Refused, match="sequence counter of 'jobs/'"):
         imported("jobs/0000000005", into=local)
