@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final, TypeAlias
 
 from attrs import frozen
@@ -34,6 +35,9 @@ from shoal.zookeeper.wire.requests import LAST_PART, Op, pack_part, read_parts
 #: may return a large node.
 ANSWER_MAX: Final = 64 << 20
 
+_GET_DATA: Final = Op.GET_DATA.value
+_GET_CHILDREN: Final = Op.GET_CHILDREN.value
+
 
 @frozen
 class Asker:
@@ -64,25 +68,36 @@ def _exists(asker: Asker, reader: Reader) -> bytes:
     return pack_stat(asker.replica.lists.of(path, stat)[1])
 
 
-def _get_data(asker: Asker, reader: Reader) -> bytes:
+def _read_node(op: int, asker: Asker, reader: Reader) -> bytes:
+    """Serve `getData`, `getChildren` or `getChildren2`."""
     path, watch = reader.text(), reader.bool()
-    asker.require(READ, path)
-    data, stat = asker.session.get(path, watch=watch)
-    return pack_buffer(data) + pack_stat(asker.replica.lists.of(path, stat)[1])
+    replica = asker.replica
+    replica.lists.require(READ, path, asker.identities)
+    response = replica.responses.get((op, path))
+    if response is None or asker.session.id not in replica.passwords:
+        response = _encode_node(op, asker, path)  # raises if the session has ended
+        replica.responses.put((op, path), response)
+    if watch:
+        watches = replica.zookeeper.watches
+        (watches.watch_data if op == _GET_DATA else watches.watch_children)(asker.session.id, path)
+    return response
 
 
-def _get_children(asker: Asker, reader: Reader) -> bytes:
-    path, watch = reader.text(), reader.bool()
-    asker.require(READ, path)
-    names, _ = asker.session.get_children(path, watch=watch)
-    return pack_vector(map(pack_text, names))
+def _encode_node(op: int, asker: Asker, path: str) -> bytes:
+    if op == _GET_DATA:
+        data, stat = asker.session.get(path)
+        content = pack_buffer(data)
+    else:
+        names, stat = asker.session.get_children(path)
+        content = pack_vector(map(pack_text, names))
+    if op == _GET_CHILDREN:
+        return content
+    return content + pack_stat(asker.replica.lists.of(path, stat)[1])
 
 
-def _get_children_and_stat(asker: Asker, reader: Reader) -> bytes:
-    path, watch = reader.text(), reader.bool()
-    asker.require(READ, path)
-    names, stat = asker.session.get_children(path, watch=watch)
-    return pack_vector(map(pack_text, names)) + pack_stat(asker.replica.lists.of(path, stat)[1])
+_get_data: Final = partial(_read_node, _GET_DATA)
+_get_children: Final = partial(_read_node, _GET_CHILDREN)
+_get_children_and_stat: Final = partial(_read_node, Op.GET_CHILDREN2.value)
 
 
 def _get_acl(asker: Asker, reader: Reader) -> bytes:
@@ -109,7 +124,7 @@ def _get_acl(asker: Asker, reader: Reader) -> bytes:
     return pack_vector(entries) + pack_stat(stat)
 
 
-_SEVERAL: Final = {Op.GET_DATA.value: _get_data, Op.GET_CHILDREN.value: _get_children}
+_SEVERAL: Final = {_GET_DATA: _get_data, _GET_CHILDREN: _get_children}
 
 
 def _read_several(asker: Asker, reader: Reader) -> bytes:

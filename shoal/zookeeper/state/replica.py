@@ -48,6 +48,7 @@ from shoal.zookeeper.state.access import (
     allows,
 )
 from shoal.zookeeper.state.loading import Row, decode_tree, load
+from shoal.zookeeper.state.response_cache import ResponseCache
 from shoal.zookeeper.wire.jute import JuteError, Reader, pack_stat
 from shoal.zookeeper.wire.requests import (
     LAST_PART,
@@ -129,6 +130,7 @@ class ZookeeperReplica(FrontendReplica):
     Attributes:
         zookeeper: The tree. Callers may only read or watch the tree.
         lists: The ACLs.
+        responses: The cached responses to reads.
         version: The version of the state.
         passwords: The password of each open session.
         attached: A callback that receives a session ID and a server's name after the session has
@@ -145,6 +147,7 @@ class ZookeeperReplica(FrontendReplica):
         "identities_of",
         "lists",
         "passwords",
+        "responses",
         "version",
         "zookeeper",
     )
@@ -170,6 +173,7 @@ class ZookeeperReplica(FrontendReplica):
         self.zookeeper = Zookeeper(self.store, extended_types=True)
         self.zookeeper.watches.audience = self._audience
         self.lists = AccessLists(self.store)
+        self.responses = ResponseCache(self.store)
 
     def _audience(self, event: WatchedEvent) -> Callable[[int], bool] | None:
         """Return a function that tests whether a session may read the node of `event`.
@@ -231,6 +235,7 @@ class ZookeeperReplica(FrontendReplica):
         node = self.store.get(CONFIG_NODE)
         assert node is not None
         self.lists.assign(CONFIG_NODE, node.create_revision, _READ_ONLY)
+        self.responses.clear()  # the ACL version may have changed without a transaction
         if node.value != ensemble:
             self.zookeeper.write(0, [SetDataRequest(CONFIG_NODE, ensemble)], now, time=0)
 

@@ -54,8 +54,14 @@ class Reader:
 
     def buffer(self) -> bytes | None:
         """Read a length-prefixed buffer, which may be None."""
-        size = self.int()
-        return None if size < 0 else self.raw(size)
+        # This inlines `int` and `raw`, because every request contains several buffers.
+        data, start = self._data, self._at + 4
+        size = -1 if start > len(data) else _INT.unpack_from(data, start - 4)[0]
+        end = start if size < 0 else start + size
+        if end > len(data):
+            raise JuteError("too short")
+        self._at = end
+        return None if size < 0 else data[start:end]
 
     def raw(self, size: builtins.int) -> bytes:
         """Read the given number of bytes."""
@@ -119,7 +125,8 @@ def pack_buffer(value: bytes | None) -> bytes:
 
 def pack_text(value: str) -> bytes:
     """Encode a string."""
-    return pack_buffer(value.encode())
+    data = value.encode()
+    return _INT.pack(len(data)) + data
 
 
 def pack_vector(values: Iterable[bytes]) -> bytes:
