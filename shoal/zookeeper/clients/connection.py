@@ -210,7 +210,8 @@ class Connection(asyncio.Protocol):
         """Handle one request.
 
         A request that the local replica can serve gets an immediate response if no earlier request
-        is in progress and the socket is writable. Every other request is queued.
+        is in progress, the socket is writable, and no write to the same node is about to be
+        applied. Every other request is queued.
         """
         self.traffic.ask()
         client = self._client
@@ -220,7 +221,10 @@ class Connection(asyncio.Protocol):
             is_free = self._work is None and self._has_room and not self._queue
             if is_free and len(packet) >= _HEAD.size and self._authentication.is_sufficient:
                 xid, op = _HEAD.unpack_from(packet)
-                if op in _LOCAL:
+                freshness = self._sessions.freshness
+                if op in NODE_READS and (index := freshness.pending_write(packet, _HEAD.size)):
+                    self._start(freshness.wait_for(index, self._grant.timeout))
+                elif op in _LOCAL:
                     self._answer_locally(client, xid, op, packet)
                     return
         self._queue.append(packet)

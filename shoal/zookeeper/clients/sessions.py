@@ -16,6 +16,7 @@ from kvstore.dialects.zookeeper.sizes import PACKET_SIZE_MAX
 from kvstore.dialects.zookeeper.values import WatchedEvent
 from shoal.errors import ShoalError
 from shoal.parsing.text import printable
+from shoal.zookeeper.clients.freshness import Freshness
 from shoal.zookeeper.clients.traffic import Traffic, total
 from shoal.zookeeper.clients.writes import Grant, Writes, wall_time
 from shoal.zookeeper.ensemble import ZookeeperNode
@@ -90,6 +91,7 @@ class Sessions:
         ports: The number of connections to each port.
         queued: The number of requests that are queued on all connections.
         past: The total traffic of closed connections.
+        freshness: Decides which reads wait for a write.
         writes: The pending write requests.
     """
 
@@ -102,6 +104,7 @@ class Sessions:
         self.ports: Counter[int] = Counter()
         self.queued = 0
         self.past = Traffic()
+        self.freshness = Freshness(node)
         self.writes = Writes(node, settings)
         self._loop = asyncio.get_running_loop()
         self._heard: dict[int, None] = {}

@@ -10,8 +10,9 @@ import time
 import pytest
 
 from shoal.command.main import main
+from shoal.zookeeper.wire.requests import Op
 from tests.shoal.ports import free_port
-from tests.shoal.zookeeper.raw import Client, connect, create, mode, set_data, wait_for, word
+from tests.shoal.zookeeper.raw import Client, connect, create, mode, read, set_data, wait_for, word
 from tests.shoal.zookeeper.test_import import write_snapshot
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -134,6 +135,25 @@ def test_empty_servers_copy_an_imported_tree(ensemble, tmp_path):
     with connect(ensemble.ports[3], seen=9) as client:
         assert client.get("/a") == bytes(3 << 20)
         assert client.zxid > 1 << 32
+
+
+def test_a_slow_follower_applies_a_received_write_before_it_serves_a_read_of_that_node(ensemble):
+    ensemble.start([1, 2, 3], voters=[1, 2, 3])
+    ensemble.wait_for_sizes(3)
+    leader = ensemble.leader()
+    follower = leader % 3 + 1
+    found = []
+    with connect(ensemble.ports[leader]) as writer, connect(ensemble.ports[follower]) as reader:
+        for number in range(10):
+            reader.sync()
+            time.sleep(0.02)  # the follower must be idle, so that it reads its sockets in order
+            ensemble.processes[follower].send_signal(signal.SIGSTOP)
+            writer.do(create(f"/{number}"))
+            reader.send(read(Op.EXISTS, f"/{number}"))
+            ensemble.processes[follower].send_signal(signal.SIGCONT)
+            found.append(reader.receive()[0] == 0)
+
+    assert sum(found) >= 5  # the delay is limited, so a busy host may cause a stale read
 
 
 def test_a_stalled_server_neither_overwrites_a_later_write_nor_holds_handshakes(ensemble):
