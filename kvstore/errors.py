@@ -21,7 +21,10 @@ class StaleIndex(KvstoreError):
     """
 
     def __init__(self, index: int, applied_index: int) -> None:
-        super().__init__(f"index {index} is not above the applied index {applied_index}")
+        super().__init__(
+            f"the log index must increase, but index {index} is not above the applied index "
+            f"{applied_index}"
+        )
         self.index = index
         self.applied_index = applied_index
 
@@ -35,7 +38,9 @@ class CompactedRevision(KvstoreError):
     """
 
     def __init__(self, revision: int, floor: int) -> None:
-        super().__init__(f"revision {revision} is compacted, the oldest kept is {floor}")
+        super().__init__(
+            f"revision {revision} is compacted; the oldest available revision is {floor}"
+        )
         self.revision = revision
         self.floor = floor
 
@@ -49,7 +54,9 @@ class FutureRevision(KvstoreError):
     """
 
     def __init__(self, revision: int, applied_index: int) -> None:
-        super().__init__(f"revision {revision} is in the future, the newest is {applied_index}")
+        super().__init__(
+            f"revision {revision} is in the future; the current revision is {applied_index}"
+        )
         self.revision = revision
         self.applied_index = applied_index
 
@@ -62,7 +69,7 @@ class WatchExists(KvstoreError):
     """
 
     def __init__(self, watch: int) -> None:
-        super().__init__(f"watch {watch} exists")
+        super().__init__(f"a watch with ID {watch} already exists")
         self.watch = watch
 
 
@@ -76,7 +83,7 @@ class UnknownWatch(KvstoreError):
     """
 
     def __init__(self, watch: int) -> None:
-        super().__init__(f"watch {watch} is unknown")
+        super().__init__(f"no watch has the ID {watch}")
         self.watch = watch
 
 

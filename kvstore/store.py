@@ -631,7 +631,7 @@ class Store:
 
     def _check_revision(self, revision: int) -> None:
         if type(revision) is not int:
-            raise TypeError(f"revision must be a whole number, not {type(revision).__name__}")
+            raise TypeError(f"revision must be an integer, not {type(revision).__name__}")
         refusal = reading.revision_fault(self._state, revision)
         if refusal is not None:
             raise _error_of(refusal)
@@ -723,14 +723,14 @@ def _error_of(refusal: Refusal) -> Exception:
 
 def _command_error(command: object) -> TypeError:
     name = type(command).__name__
-    return TypeError(f"a command must be one of kvstore's, such as Put(key, value), not {name}")
+    return TypeError(f"command must be a kvstore command, such as Put(key, value), not {name}")
 
 
 def _index_error(index: object, applied_index: int) -> Exception:
     if type(index) is not int:
-        return TypeError(f"index must be a whole number, not {type(index).__name__}")
+        return TypeError(f"index must be an integer, not {type(index).__name__}")
     if index > INTEGER_MAX:
-        return ValueError(f"index {index} is above 2**63 - 1")
+        return ValueError(f"index must be at most 2**63 - 1, not {index}")
     return StaleIndex(index, applied_index)
 
 

@@ -58,7 +58,9 @@ def check_seed(seed: Address) -> Address:
     match seed:
         case [str(host), int(port)] if host and 0 < port < 65536:
             return host, port
-    raise ValueError(f"not an address (host, port): {seed!r}; use `parse_address` for a string")
+    raise ValueError(
+        f"expected an address (host, port), not {seed!r}; use `parse_address` for a string"
+    )
 
 
 def check_peer(peer: str | Address) -> Address:
@@ -66,7 +68,9 @@ def check_peer(peer: str | Address) -> Address:
     match peer:
         case str(name) | [str(name), 0]:
             return check_name(name), 0
-    raise ValueError(f"a member without an address reaches its peers by name, not at {peer!r}")
+    raise ValueError(
+        f"this member has no address, so a peer must be given by name, not as {peer!r}"
+    )
 
 
 def check_seeds(seeds: Sequence[Any], check: Callable[[Any], Address]) -> list[Address]:
@@ -75,7 +79,9 @@ def check_seeds(seeds: Sequence[Any], check: Callable[[Any], Address]) -> list[A
         raise TypeError(f"seeds must be a list of addresses (host, port) or names, not {seeds!r}")
     seeds = list(seeds)
     if len(seeds) == 2 and isinstance(seeds[0], str) and isinstance(seeds[1], int):
-        raise TypeError(f"seeds must be a list of addresses, not one: pass [{tuple(seeds)!r}]")
+        raise TypeError(
+            f"seeds must be a list of addresses, not a single address: pass [{tuple(seeds)!r}]"
+        )
     if not seeds:
         raise ValueError("seeds is empty: a join needs at least one address")
     return [check(seed) for seed in seeds]
@@ -87,7 +93,10 @@ def check_names(names: Sequence[str], seeds: Sequence[Address]) -> list[str]:
         raise TypeError(f"names must be a list of names, not {names!r}")
     names = [check_name(name) for name in names]
     if names and len(names) != len(seeds):
-        raise ValueError(f"{len(names)} names for {len(seeds)} seeds: pass one for each, or none")
+        raise ValueError(
+            f"got {len(names)} names for {len(seeds)} seeds: pass one name for each seed, or no "
+            "names"
+        )
     for seed in seeds if names else ():
         if not is_resolved(seed):
             raise ValueError(f"a seed with a member name must be an IP address, not {seed[0]!r}")
@@ -129,12 +138,13 @@ def check_address(address: Address) -> Address:
         packed = pack_ip(host)
     except ValueError:
         raise ValueError(
-            f"address must have an IP, not {host!r}: it is advertised unchanged, so resolve the "
-            "name first and pass the IP at which peers reach this member"
+            f"address must contain an IP address, not {host!r}: the address is advertised "
+            "unchanged, so resolve the name first and pass the IP at which peers reach this "
+            "member"
         ) from None
     if not any(packed):
         raise ValueError(
-            f"address is {host}, at which others can't reach this member: pass the IP that peers "
+            f"address is {host}, at which peers cannot reach this member: pass the IP that peers "
             "should use, which may differ from the bind address"
         )
     return unpack_ip(packed), port
@@ -173,10 +183,16 @@ def check_known(node: Node) -> Node:
 def check_transport(own: Node, config: Config, known: Sequence[Node]) -> None:
     """Reject arguments that mix IP-based and name-based transports."""
     if not own.ip and config.allowed_networks is not None:
-        raise ValueError("allowed_networks needs IP addresses: use accept= to filter names")
+        raise ValueError(
+            "allowed_networks cannot be used by a member without an IP address: use accept= to "
+            "filter peers by name"
+        )
     # `Roster` ensures that all known members are on the same kind of transport.
     if known and bool(known[0].ip) != bool(own.ip):
-        raise ValueError(f"{known[0]!r} and {own!r} are on different kinds of transport")
+        raise ValueError(
+            f"the known member {known[0]!r} and the local member {own!r} must both have IP "
+            "addresses, or both have none"
+        )
 
 
 def check_time(now: float) -> float:

@@ -222,8 +222,8 @@ class Config:
             raise ValueError(
                 f"probe_timeout {self.probe_timeout} is more than half of probe_interval "
                 f"{self.probe_interval}: indirect acks would arrive after the probe has ended, so "
-                "reachable members would be suspected; lower probe_timeout, or accept that with "
-                "slow_helpers=True"
+                "reachable members would be suspected; lower probe_timeout, or accept that risk "
+                "with slow_helpers=True"
             )
         if self.probe_timeout >= self.probe_interval:
             raise ValueError(
@@ -233,8 +233,8 @@ class Config:
         if 0 < self.gossip_to_the_dead_time < self.gossip_interval:
             raise ValueError(
                 f"gossip_to_the_dead_time {self.gossip_to_the_dead_time} is less than "
-                f"gossip_interval {self.gossip_interval}: a dead member would be forgotten before "
-                "it could refute"
+                f"gossip_interval {self.gossip_interval}: a member that is declared dead would be "
+                "forgotten before that member could refute the declaration"
             )
         if self.frame_size_max > self.streams_buffered_max:
             raise ValueError(
@@ -253,7 +253,9 @@ class Config:
                 "0 <= minimum <= current <= maximum <= 255"
             )
         if not isinstance(self.label, bytes) or len(self.label) > 255:
-            raise ValueError(f"label must be bytes, at most 255 of them, not {self.label!r}")
+            raise ValueError(
+                f"label must be a bytes object of at most 255 bytes, not {self.label!r}"
+            )
         networks = () if self.allowed_networks is None else self.allowed_networks
         if isinstance(networks, str | bytes) or not isinstance(networks, Iterable):
             raise TypeError(f"allowed_networks must be a tuple of networks, not {networks!r}")

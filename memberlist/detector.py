@@ -245,7 +245,7 @@ class FailureDetector:
         """
         sequence, node, reply_to, _ = read_ping(ping)
         if node and node != self._core.name:
-            raise DecodeError("wrong-node", node)
+            raise DecodeError("wrong-node", f"the ping is addressed to {node}")
         self._news.send(reply_to or source, encode_ack(sequence, self._payload))
 
     def acked(self, ack: bytes, source: Address) -> bool:
@@ -436,14 +436,22 @@ class FailureDetector:
         """Ping a member on behalf of another member."""
         core = self._core
         if len(request.node) > NAME_SIZE_MAX or not self._news.fits_probe(request.node):
-            core.reject(source, "name-too-large", "a ping with the target's name exceeds a packet")
+            core.reject(
+                source,
+                "name-too-large",
+                "the name of an indirect ping's target is too long for a ping packet",
+            )
             return
         if len(self._waiting) >= core.config.pending_pings_max:
             core.reject(source, "too-many-pings", request.node)
             return
         host, port = request.target
         if self._own_address[1] and not is_ip(host):
-            core.reject(source, "bad-address", f"an indirect ping of {request.node!r} has no IP")
+            core.reject(
+                source,
+                "bad-address",
+                f"the indirect ping request for {request.node!r} has no target IP address",
+            )
             return
         core.stats.indirect_pings += 1
         target = (host, port or self._own_address[1])

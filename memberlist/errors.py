@@ -32,7 +32,7 @@ class UnknownMember(MemberlistError):
     """The named member is unknown, is dead, or has left."""
 
     def __init__(self, name: str) -> None:
-        super().__init__(f"no reachable member is called {name!r}")
+        super().__init__(f"the member {name!r} is unknown, is dead, or has left")
         self.name = name
 
 
@@ -45,7 +45,7 @@ class PayloadTooLarge(MemberlistError):
     """
 
     def __init__(self, size: int, limit: int) -> None:
-        super().__init__(f"{size} bytes exceed the limit of {limit}")
+        super().__init__(f"the payload of {size} bytes exceeds the limit of {limit} bytes")
         self.size = size
         self.limit = limit
 

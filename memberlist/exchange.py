@@ -445,7 +445,7 @@ class Exchanges:
         else:
             refused = stream.decoder.refused
             if refused:
-                detail = f"invalid entries of a push/pull: {refused}"
+                detail = f"invalid member records skipped in a push/pull message: {refused}"
                 self._core.reject(stream.peer, stream.decoder.refusal, detail)
             self._actions[stream.purpose](stream, message)
 
@@ -455,7 +455,9 @@ class Exchanges:
         message = stream.decoder.feed(data)
         self._buffered += stream.decoder.pending
         if self._buffered > self._core.config.streams_buffered_max:
-            raise DecodeError("too-large", "all streams together hold too many bytes")
+            raise DecodeError(
+                "too-large", "the data buffered for all streams exceeds streams_buffered_max"
+            )
         return message
 
     def closed(self, number: int) -> None:

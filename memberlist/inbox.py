@@ -107,7 +107,7 @@ class Inbox:
         self._asked += 1
         if self._asked > ASKED_MAX:
             self._core.reject(
-                source, "too-many-pings", f"more than {ASKED_MAX} pings in one packet"
+                source, "too-many-pings", f"the packet contains more than {ASKED_MAX} pings"
             )
         else:
             self.handlers[message[0]](message, source)

@@ -150,7 +150,9 @@ class Memberlist:
         if keyring is not None:
             check_type(keyring, Keyring, "keyring")
         if not 0 <= incarnation <= INCARNATION_MAX:
-            raise ValueError(f"incarnation must be within [0, {INCARNATION_MAX}]")
+            raise ValueError(
+                f"incarnation must be within [0, {INCARNATION_MAX}], not {incarnation}"
+            )
         newest = min(incarnation + 1, INCARNATION_MAX)
         check_name(name)
         by_name = address is None or address == (name, 0)
@@ -368,7 +370,10 @@ class Memberlist:
             ValueError: This member has an address, and so uses UDP and TCP.
         """
         if self._messages is None:
-            raise ValueError("this member uses UDP and TCP: pass address=None to use messages")
+            raise ValueError(
+                "this member uses UDP and TCP: `receive_message` needs a member created with "
+                "address=None"
+            )
         check_bytes(data, "data")
         self._advance(now)
         if not self._over:
@@ -546,7 +551,10 @@ class Memberlist:
         check_name(name)
         address = self._check_peer(address)
         if not is_resolved(address):
-            raise ValueError(f"{address[0]!r} is not an IP: resolve it first, or give it to `join`")
+            raise ValueError(
+                f"{address[0]!r} is not an IP address: resolve the host name first, or pass it to "
+                "`join`"
+            )
         self._advance(now)
         self._healer.look_for(name, address)
 

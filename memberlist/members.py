@@ -270,7 +270,7 @@ class MemberTable:
         """Assert the invariants; for tests. O(n)."""
         names = [name for name in self._rotation if name in self]
         assert sorted(names) == sorted(node.name for node in self), (
-            "a member is missing from the probe order"
+            "the probe order does not match the member list"
         )
         assert len(names) == self._size, "the member count is wrong"
         assert {name for name in self._rotation if name not in self} == self._gone

@@ -188,7 +188,9 @@ def unpack_ip(packed: bytes) -> str:
     '::1'
     """
     if len(packed) not in (4, 16):
-        raise DecodeError("bad-address", f"an IP of {len(packed)} bytes")
+        raise DecodeError(
+            "bad-address", f"an IP address must have 4 or 16 bytes, not {len(packed)}"
+        )
     if packed.startswith(_MAPPED_PREFIX) and len(packed) == 16:
         packed = packed[12:]
     return unpack_ipv4(packed) if len(packed) == 4 else str(ipaddress.IPv6Address(packed))
@@ -232,23 +234,25 @@ def parse_address(text: str, port: int) -> Address:
     if rest.startswith("["):
         host, bracket, tail = rest[1:].partition("]")
         if not bracket or (tail and not tail.startswith(":")):
-            raise ValueError(f"not an address: {text!r}")
+            raise ValueError(
+                f"the address {text!r} is invalid: write an IPv6 address as [HOST]:PORT"
+            )
         digits = tail[1:]
     elif rest.count(":") == 1:
         host, _, digits = rest.partition(":")
     else:
         host, digits = rest, ""
     if not host:
-        raise ValueError(f"no host in {text!r}")
+        raise ValueError(f"the address {text!r} has no host")
     if "," in host:
-        raise ValueError(f"not one address: {text!r} contains a comma")
+        raise ValueError(f"expected a single address, but {text!r} contains a comma")
     # The resolver parses the host "0" as 0.0.0.0, as the user intends. It would also parse a lone
     # port such as "7946" as 0.0.31.10.
     if host.isdecimal() and 1023 < int(host) < 65536:
         raise ValueError(f"{host} is a port without a host: write HOST:PORT")
     if digits and not (digits.isascii() and digits.isdigit()):
-        raise ValueError(f"not a port: {digits!r} in {text!r}")
+        raise ValueError(f"the port {digits!r} in the address {text!r} is not a number")
     number = int(digits) if digits else port
     if not 0 < number < 65536:
-        raise ValueError(f"port {number} is not within 1 to 65535")
+        raise ValueError(f"the port must be from 1 to 65535, not {number}")
     return host, number

@@ -62,7 +62,7 @@ def suspicion_timeout(
     2.0
     """
     if minimum > maximum:
-        raise ValueError(f"the minimum {minimum} exceeds the maximum {maximum}")
+        raise ValueError(f"the minimum suspicion timeout {minimum} exceeds the maximum {maximum}")
     if expected < 1:
         return minimum
     if confirmations == 0:

@@ -223,7 +223,10 @@ class Messages:
                 self._send_chunks(RESPONSE, key, chunk.attempt, served.response)
             return
         if len(self._served) >= core.config.requests_remembered_max:
-            raise DecodeError("too-many-streams", "the requests_remembered_max limit is reached")
+            raise DecodeError(
+                "too-many-streams",
+                "the number of remembered requests has reached requests_remembered_max",
+            )
         data = chunk.data if chunk.count == 1 else self._assemble(key, chunk)
         if data is not None:
             self._serve(key, chunk.attempt, data, streams)
@@ -235,7 +238,7 @@ class Messages:
         if parts is None:
             if len(self._incomplete) >= config.streams_max:
                 raise DecodeError(
-                    "too-many-streams", "the incomplete requests have reached streams_max"
+                    "too-many-streams", "the number of incomplete requests has reached streams_max"
                 )
             parts = self._incomplete[key] = _Parts(expires=self._core.now + config.stream_timeout)
         data = self._add(parts, chunk)
@@ -268,12 +271,19 @@ class Messages:
     def _add(self, parts: _Parts, chunk: Chunk) -> bytes | None:
         """Store a chunk; return the concatenated data once all chunks have arrived, or None."""
         if parts.chunks and chunk.count != parts.count:
-            raise DecodeError("bad-field", f"chunk count is {chunk.count}, expected {parts.count}")
+            raise DecodeError(
+                "bad-field",
+                f"a chunk declares {chunk.count} chunks for its message, but earlier chunks "
+                f"declared {parts.count}",
+            )
         if chunk.index in parts.chunks:
             return None
         cost = len(chunk.data) + CHUNK_COST
         if self._buffered + cost > self._core.config.streams_buffered_max:
-            raise DecodeError("too-large", "incomplete messages exceed streams_buffered_max")
+            raise DecodeError(
+                "too-large",
+                "the data buffered for incomplete messages exceeds streams_buffered_max",
+            )
         self._buffered += cost
         parts.size += cost
         parts.count = chunk.count

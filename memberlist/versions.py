@@ -41,7 +41,7 @@ def verify_protocol(alive: Iterable[bytes], everyone: Iterable[bytes]) -> str | 
 
     >>> verify_protocol([bytes([1, 5, 2, 0, 0, 0])], [bytes([1, 5, 2, 0, 0, 0])])
     >>> verify_protocol([bytes([3, 5, 3, 0, 0, 0])], [bytes([1, 2, 2, 0, 0, 0])])
-    'protocol version 2 of a member is not within 3 to 5, the range of all alive members'
+    "a member's protocol version 2 is outside the range of all alive members (3 to 5)"
     """
     ranges = [versions for versions in alive if len(versions) >= _SIZE]
     currents = [versions for versions in everyone if len(versions) >= _SIZE]
@@ -57,8 +57,8 @@ def _verify(
         current = versions[offset + 2]
         if not lowest <= current <= highest:
             return (
-                f"{what} version {current} of a member is not within {lowest} to {highest}, "
-                "the range of all alive members"
+                f"a member's {what} version {current} is outside the range of all alive members "
+                f"({lowest} to {highest})"
             )
     return None
 

@@ -90,10 +90,13 @@ def check_message(message: object) -> None:
     if not hasattr(message, "term"):
         hint = ""
         if isinstance(message, bytes):
-            hint = ": decode it by `raft.codec.decode`"
+            hint = ": decode the bytes with `raft.codec.decode`"
         elif hasattr(message, "message"):
-            hint = ": pass its `message`"
-        raise TypeError(f"message must be one of raft.messages, not {type(message).__name__}{hint}")
+            hint = ": pass its `message` attribute"
+        raise TypeError(
+            "message must be an instance of a class in raft.messages, not "
+            f"{type(message).__name__}{hint}"
+        )
 
 
 def check_change(change: Change | Iterable[SingleChange]) -> Change:

@@ -101,28 +101,32 @@ _Unpack: TypeAlias = Callable[[Any], Any]
 def _priority(value: Any) -> int:
     """Validate and return a priority."""
     if type(value) is not int or not -_PRIORITY_MAX <= value <= _PRIORITY_MAX:
-        raise ValueError(f"not a priority: {type(value).__name__}")
+        raise ValueError(
+            f"a priority field has the wrong type or is out of range (got {type(value).__name__})"
+        )
     return value
 
 
 def _flag(value: Any) -> bool:
     """Validate and return a bool."""
     if type(value) is not bool:
-        raise ValueError(f"not a bool: {type(value).__name__}")
+        raise ValueError(f"a flag field must be a bool, not {type(value).__name__}")
     return value
 
 
 def _id(value: Any) -> str:
     """Validate and return a server ID."""
     if type(value) is not str or not 0 < len(value) <= ID_BYTES_MAX:
-        raise ValueError(f"not an id: {type(value).__name__}")
+        raise ValueError(
+            f"a server ID field has the wrong type or length (got {type(value).__name__})"
+        )
     return value
 
 
 def _bytes(value: Any) -> bytes:
     """Validate and return bytes."""
     if type(value) is not bytes:
-        raise ValueError(f"not bytes: {type(value).__name__}")
+        raise ValueError(f"a data field must be bytes, not {type(value).__name__}")
     return value
 
 
@@ -131,7 +135,10 @@ def _member_of(members: Sequence[Any]) -> _Unpack:
 
     def unpack(value: Any) -> Any:
         if type(value) is not int or not 0 <= value < len(members):
-            raise ValueError(f"not a member of the enumeration: {type(value).__name__}")
+            raise ValueError(
+                "an enumeration field has the wrong type or an unknown value (got "
+                f"{type(value).__name__})"
+            )
         return members[value]
 
     return unpack
@@ -228,7 +235,9 @@ def encode(message: Message) -> bytes:
     """
     layout = _LAYOUTS.get(type(message))
     if layout is None:
-        raise TypeError(f"message must be one of raft.messages, not {type(message).__name__}")
+        raise TypeError(
+            f"message must be an instance of a class in raft.messages, not {type(message).__name__}"
+        )
     elements = [VERSION, layout.kind, *layout.get(message)]
     for at, pack in layout.packs:
         elements[at : at + 1] = pack(elements[at])
@@ -265,12 +274,15 @@ def decode(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Message:  # noq
         raise DecodeError("malformed", "the message header is missing")
     kind = elements[1]
     if type(kind) is not int or not 0 <= kind < len(_BY_KIND):
-        raise DecodeError("kind", describe_number(kind))
+        raise DecodeError("kind", f"unknown message kind {describe_number(kind)}")
     make, layout = _BY_KIND[kind]
     unpacks = layout.unpacks
     if count < layout.size:
         if count < layout.size_min:
-            raise DecodeError("malformed", f"{count} elements are too few")
+            raise DecodeError(
+                "malformed",
+                f"the message has {count} elements, expected at least {layout.size_min}",
+            )
         unpacks = unpacks[: count - layout.size]
     trailer = elements[layout.size :]
     for begin, end in layout.wide:
@@ -281,7 +293,10 @@ def decode(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Message:  # noq
             if unpack is not None:
                 elements[at] = unpack(value)
             elif type(value) is not int or not 0 <= value <= INDEX_MAX:
-                raise ValueError(f"not a count: {type(value).__name__}")  # noqa: TRY301
+                raise ValueError(  # noqa: TRY301
+                    "an integer field has the wrong type or is out of range (got "
+                    f"{type(value).__name__})"
+                )
         message = make(*elements[layout.fields])
         if trailer and type(trailer[0]) is str:
             message.cluster_id = trailer[0]
@@ -306,7 +321,9 @@ def _unpack(data: bytes, size_max: int) -> list[Any]:
     if not isinstance(data, (bytes, bytearray, memoryview)):
         raise TypeError(f"data must be bytes, not {type(data).__name__}")
     if len(data) > size_max:
-        raise DecodeError("too-large", f"{len(data)} bytes")
+        raise DecodeError(
+            "too-large", f"the message has {len(data)} bytes; the limit is {size_max}"
+        )
     try:
         elements = msgpack.unpackb(
             data,
@@ -316,11 +333,14 @@ def _unpack(data: bytes, size_max: int) -> list[Any]:
             max_ext_len=0,
         )
     except (ValueError, TypeError):
-        raise DecodeError("malformed", "not a single msgpack value") from None
+        raise DecodeError("malformed", "the message is not a single msgpack value") from None
     if type(elements) is not list or not elements:
-        raise DecodeError("malformed", "not an array")
+        raise DecodeError("malformed", "the message is not a non-empty array")
     if type(elements[0]) is not int or elements[0] != VERSION:
-        raise DecodeError("version", f"{describe_number(elements[0])}, not {VERSION}")
+        raise DecodeError(
+            "version",
+            f"the message's encoding version is {describe_number(elements[0])}, expected {VERSION}",
+        )
     return elements
 
 

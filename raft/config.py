@@ -19,7 +19,7 @@ _Check = Callable[[Any, "Attribute[Any]", Any], None]
 
 def _number(low: float, high: float, *, whole: bool = False) -> _Check:
     """Return a validator that accepts a number from `low` to `high` inclusive."""
-    kinds, called = (int, "a whole number") if whole else ((int, float), "a number")
+    kinds, called = (int, "an integer") if whole else ((int, float), "a number")
 
     def check(_: object, attribute: Attribute[Any], value: Any) -> None:
         if isinstance(value, bool) or not isinstance(value, kinds):
@@ -175,12 +175,10 @@ class Config:
         if self.gated_messages_max < self.persists_max:
             raise ValueError("gated_messages_max must not be less than persists_max")
         if self.lease_reads and not self.check_quorum:
-            raise ValueError(
-                "lease_reads needs check_quorum: without it there could be two leaders"
-            )
+            raise ValueError("lease_reads needs check_quorum: otherwise there could be two leaders")
         if self.lease_reads and not self.pre_vote:
             raise ValueError(
-                "lease_reads needs pre_vote: without it a candidate could invalidate a lease"
+                "lease_reads needs pre_vote: otherwise a candidate could invalidate a lease"
             )
 
     def check_reload(self, later: Config) -> None:

@@ -145,10 +145,16 @@ class Entries(Sequence[Entry]):
         marks: list[Mark] = []
         for number, entry in enumerate(listed):
             if entry.index != listed[0].index + number:
-                raise ValueError(f"entry {entry.index} does not follow the previous entry")
+                raise ValueError(
+                    f"entry indexes must be consecutive, but entry {entry.index} does not follow "
+                    "the previous entry"
+                )
             if not runs or entry.term != runs[-1][1]:
                 if runs and entry.term < runs[-1][1]:
-                    raise ValueError(f"the term falls to {entry.term} at index {entry.index}")
+                    raise ValueError(
+                        f"entry terms must not decrease, but the term falls to {entry.term} at "
+                        f"index {entry.index}"
+                    )
                 runs.append((entry.index, entry.term))
             if entry.kind is not EntryKind.COMMAND:
                 marks.append((entry.index, entry.configuration))

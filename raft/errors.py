@@ -30,7 +30,7 @@ _ADVICE = {
     Drop.BACKLOG_FULL: ": wait for BacklogDrained",
     Drop.DISK_BEHIND: ": wait for BacklogDrained",
     Drop.TOO_LARGE: " (Config.payload_size_max)",
-    Drop.FORWARDING_OFF: ": it needs Config(forwarding=True) on every server",
+    Drop.FORWARDING_OFF: ": set Config(forwarding=True) on every server",
 }
 
 
@@ -66,7 +66,10 @@ class ChangePending(RaftError):
     """
 
     def __init__(self, index: int) -> None:
-        super().__init__(f"entries up to index {index} have to be applied first")
+        super().__init__(
+            f"a configuration change may be pending: entries up to index {index} have to be "
+            "applied first"
+        )
         self.index = index
 
 
@@ -79,7 +82,9 @@ class ConfigurationMismatch(RaftError):
     """
 
     def __init__(self, expected: int, actual: int) -> None:
-        super().__init__(f"the current configuration has index {actual}, not {expected}")
+        super().__init__(
+            f"the current configuration has index {actual}, but expected_index is {expected}"
+        )
         self.expected = expected
         self.actual = actual
 

@@ -204,11 +204,17 @@ class Groups(Generic[_M]):
         if group in self._groups:
             raise ValueError(f"the group {group!r} was already added")
         if group in self._deleting:
-            raise ValueError(f"the group {group!r} is being deleted: add it after `persisted`")
+            raise ValueError(
+                f"the group {group!r} is being deleted: add the group after `persisted` has "
+                "confirmed the deletion"
+            )
         if self._id not in ("", raft.id):
             raise ValueError(f"all groups must use the server ID {self._id!r}, not {raft.id!r}")
         if self._idle_timeout is not None and not raft.config.quiescence:
-            raise ValueError("use Config(quiescence=True), or Groups(idle_timeout=None)")
+            raise ValueError(
+                "idle_timeout needs quiescence: use Config(quiescence=True), or "
+                "Groups(idle_timeout=None)"
+            )
         now, self._id = self._clock(now), raft.id
         self._groups[group] = _Group(group, machine, raft)
         self._touch(self._groups[group])

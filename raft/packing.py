@@ -61,7 +61,7 @@ def unpack_numbers(column: bytes) -> tuple[int, ...]:
         ValueError: `column` is not a column of numbers.
     """
     if type(column) is not bytes or len(column) % 8:
-        raise ValueError("not a column of numbers")
+        raise ValueError("a packed list of integers must be bytes whose length is a multiple of 8")
     return struct.unpack(f"<{len(column) // 8}Q", column)
 
 
@@ -79,13 +79,17 @@ def unpack_strings(lengths: bytes, blob: bytes) -> tuple[bytes, ...]:
         ValueError: `lengths` is not such a column, or does not match `blob`.
     """
     if type(lengths) is not bytes or type(blob) is not bytes or len(lengths) % 4:
-        raise ValueError("not a column of byte strings")
+        raise ValueError(
+            "a packed list of byte strings has the wrong type or an invalid length table"
+        )
     if lengths == _ONE_LENGTH(len(blob)):
         return (blob,)
     count = len(lengths) // 4
     sizes = struct.unpack(f"<{count}I", lengths)
     if sum(sizes) != len(blob):
-        raise ValueError("the lengths do not match the blob")
+        raise ValueError(
+            "the lengths of the packed byte strings do not add up to the size of their data"
+        )
     # This takes a third less time than slicing. `struct.unpack` would cache every format.
     return struct.Struct("%ds" * count % sizes).unpack(blob)
 
@@ -151,7 +155,10 @@ def apply_supplement(
     encoded = unpack_strings(elements[1], elements[2])
     full = [Configuration.decode(each) for each in encoded]
     if full != _configurations(entries, snapshot):
-        raise ValueError("a supplement for different configurations")
+        raise ValueError(
+            "the extended configurations do not match the configurations in the entries and the "
+            "snapshot"
+        )
     rest = iter(full)
     marks = tuple((index, value and next(rest)) for index, value in entries.marks)
     completed = Entries(entries.first_index, entries.runs, entries.payloads, marks, entries.size)
@@ -174,12 +181,16 @@ def unpack_entries(columns: Sequence[Any]) -> Entries:
             a misplaced mark.
     """
     if len(columns) != ENTRIES_COLUMNS:
-        raise ValueError("wrong number of columns")
+        raise ValueError(
+            f"the packed entries have {len(columns)} fields, expected {ENTRIES_COLUMNS}"
+        )
     first, packed_runs, lengths, blob = columns[:4]
     marked = tuple(columns[4:])
     payloads = unpack_strings(lengths, blob)
     if type(first) is not int or not 0 < first <= INDEX_MAX - len(payloads):
-        raise ValueError("a first index out of range")
+        raise ValueError(
+            "the first index of the packed entries is not an integer or is out of range"
+        )
     if type(packed_runs) is bytes and len(packed_runs) == 16:
         runs: tuple[TermRun, ...] = (_ONE_RUN.unpack(packed_runs),)
     else:
@@ -187,7 +198,7 @@ def unpack_entries(columns: Sequence[Any]) -> Entries:
         runs = tuple(zip(numbers, numbers, strict=True))
     if not payloads:
         if runs or marked != _NO_MARKS:
-            raise ValueError("terms or marks without entries")
+            raise ValueError("the packed entries have terms or entry types, but no payloads")
         return NO_ENTRIES if first == 1 else Entries(first, (), ())
     _check_runs(runs, first, len(payloads))
     if marked == _NO_MARKS:
@@ -200,14 +211,14 @@ def unpack_entries(columns: Sequence[Any]) -> Entries:
 def _check_runs(runs: Sequence[TermRun], first: int, count: int) -> None:
     """Raise ValueError unless the runs cover the entries and have increasing terms."""
     if not runs or runs[0][0] != first or runs[-1][0] >= first + count:
-        raise ValueError("the terms do not match the entries")
+        raise ValueError("the terms of the packed entries do not match their index range")
     if not 0 < runs[0][1] <= runs[-1][1] <= TERM_MAX:
-        raise ValueError("a term out of range")
+        raise ValueError("a term of the packed entries is out of range")
     if len(runs) > 1 and any(
         index >= next_index or term >= next_term
         for (index, term), (next_index, next_term) in pairwise(runs)
     ):
-        raise ValueError("terms out of order")
+        raise ValueError("the terms of the packed entries are out of order")
 
 
 def _unpack_marks(empty: bytes, configured: bytes, lengths: bytes, blob: bytes) -> tuple[Mark, ...]:
@@ -215,7 +226,9 @@ def _unpack_marks(empty: bytes, configured: bytes, lengths: bytes, blob: bytes) 
     indexes = unpack_numbers(configured)
     encoded = unpack_strings(lengths, blob)
     if len(indexes) != len(encoded):
-        raise ValueError("configurations without positions")
+        raise ValueError(
+            "the packed entries have different numbers of configurations and configuration indexes"
+        )
     marks: list[Mark] = [(index, None) for index in unpack_numbers(empty)]
     marks += zip(indexes, map(Configuration.decode, encoded), strict=True)
     return tuple(sorted(marks, key=lambda mark: mark[0]))
@@ -228,8 +241,13 @@ def _check_marks(marks: Sequence[Mark], first: int, payloads: Sequence[bytes]) -
     empty must have no payload.
     """
     if not marks or marks[0][0] < first or marks[-1][0] >= first + len(payloads):
-        raise ValueError("a mark outside the range of entries")
+        raise ValueError(
+            "the index of an empty entry or a configuration entry is outside the range of the "
+            "packed entries"
+        )
     if any(index == next_index for (index, _), (next_index, _) in pairwise(marks)):
-        raise ValueError("two marks of one entry")
+        raise ValueError(
+            "an index is listed twice among the empty entries and configuration entries"
+        )
     if any(payloads[index - first] for index, configuration in marks if configuration is None):
-        raise ValueError("an empty entry with a payload")
+        raise ValueError("an entry that is marked as empty has a payload")

@@ -435,7 +435,7 @@ class Raft:
                 f"index {index} is not yet applied: compact at `applied_index` or below"
             )
         if index <= (core.snapshot.index if core.snapshot is not None else 0):
-            raise CompactionRefused(f"there is a snapshot of index {index} or later already")
+            raise CompactionRefused(f"a snapshot at index {index} or later already exists")
         file = SnapshotFile.referred_to(data)
         if file is not None and file.name in self._server.retention.files:
             raise CompactionRefused(f"the file {file.name} belongs to an earlier snapshot")
@@ -496,11 +496,11 @@ class Raft:
         core = self._core
         check_configuration(configuration)
         if core.id not in configuration.members:
-            raise ValueError(f"configuration must have {core.id} itself, not only other servers")
+            raise ValueError(f"configuration must include this server, {core.id}")
         if core.term or core.log.last_index:
             raise AlreadyBootstrapped(
-                f"{core.id} belongs to a cluster already, it is in term {core.term}: a server that"
-                " starts again needs no bootstrap, and one that joins is added by `change`"
+                f"{core.id} already belongs to a cluster (term {core.term}): do not bootstrap a "
+                "restarted server, and add a new server by calling `change` on the leader"
             )
         self._core.clock(now)
         self._server.elections.become_follower(1, None, Cause.FORCED)
@@ -599,7 +599,7 @@ class Raft:
         """
         core = self._core
         if core.config.lease_reads:
-            raise CampaignRefused("the leader may have a lease")
+            raise CampaignRefused("cannot forget the leader, which may hold a read lease")
         self._core.clock(now)
         if core.role is FOLLOWER:
             self._server.wake_if_quiescent()

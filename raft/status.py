@@ -117,18 +117,21 @@ def _waiting_for(core: Core, peer: Progress) -> str:  # noqa: PLR0911  # one for
     config = core.config
     is_silent = core.now - peer.heard_at >= config.election_timeout
     if is_silent and (not core.quiescent or peer.id in core.down):
-        return "it is not heard"
+        return "the member has not responded within the election timeout"
     if peer.rejected_size is not None and not (peer.state is SNAPSHOT and peer.sending.acked):
         return (
-            f"it rejected a snapshot of {peer.rejected_size} bytes as too large"
-            " (Config.snapshot_size_max) or damaged"
+            f"the member rejected a snapshot of {peer.rejected_size} bytes as too large "
+            "(Config.snapshot_size_max) or damaged"
         )
     if peer.state is SNAPSHOT:
-        return f"{peer.sending.acked} of {peer.sending.size} bytes of a snapshot are there"
+        return (
+            f"the member has acknowledged {peer.sending.acked} of {peer.sending.size} bytes of a "
+            "snapshot"
+        )
     if peer.state is PROBE and peer.paused:
-        return "the answer to a probe"
+        return "the member has not yet responded to a probe"
     if len(peer.ends) >= config.inflight_messages_max:
-        return "answers: too many messages are under way"
+        return "too many messages are in flight (Config.inflight_messages_max)"
     if peer.inflight_size >= config.inflight_size_max:
-        return "answers: too many bytes are under way"
+        return "too many bytes are in flight (Config.inflight_size_max)"
     return ""

@@ -68,7 +68,9 @@ class SnapshotFile:
         if not re.fullmatch(_NAME, self.name):
             raise ValueError(f"{self.name!r} is not a valid name of a snapshot file")
         if not (0 <= self.size < 1 << 63 and 0 <= self.checksum < 1 << 32):
-            raise ValueError(f"size {self.size} or checksum {self.checksum} is out of range")
+            raise ValueError(
+                f"the snapshot file's size {self.size} or checksum {self.checksum} is out of range"
+            )
 
     def reference(self) -> bytes:
         """Return the reference to this file that is stored in `Snapshot.data`."""

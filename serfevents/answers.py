@@ -166,7 +166,10 @@ class Answers:
         """
         query = decode_query(payload)
         if len(query.source) > NAME_SIZE_MAX:
-            raise DecodeError("bad-name", f"a name of {len(query.source)} characters")
+            raise DecodeError(
+                "bad-name",
+                f"the name of the query's sender is too long ({len(query.source)} characters)",
+            )
         query.address = self._reachable(query.source, query.address)
         core = self._core
         if not core.witness(core.query_clock, query.ltime, source):
@@ -176,7 +179,9 @@ class Answers:
             core.stats.duplicates += 1
             return False
         if outcome is not NEW:
-            core.reject(source, outcome, f"{query.name} of Lamport time {query.ltime}")
+            core.reject(
+                source, outcome, f"dropped the query {query.name} with Lamport time {query.ltime}"
+            )
             return False
         if not query.flags & FLAG_NO_BROADCAST:
             core.pass_on(_QUERY, payload, ltime=query.ltime)
@@ -294,7 +299,11 @@ class Answers:
             self._deliver(message, None)
             return
         if query.address is None:
-            core.reject(None, "bad-address", f"cannot respond to a query from {query.source!r}")
+            core.reject(
+                None,
+                "bad-address",
+                f"cannot respond to a query from {query.source!r}: the query has no usable address",
+            )
             return
         core.reply(query.address, query.source, message)
         # Relay only if there are enough members, and only to an originator that is a member.
@@ -337,16 +346,21 @@ class Answers:
         relay = decode_relay(payload)
         message = relay.message
         if message[:1] != _QUERY_RESPONSE:
-            raise DecodeError("relay-bad-message", "only query responses are relayed")
+            raise DecodeError("relay-bad-message", "the message to relay is not a query response")
         limit = max(core.config.query_response_size_limit, RELAYED_SIZE_MAX)
         if len(message) > limit:
-            raise DecodeError("too-large", f"{len(message)} bytes to relay, limit {limit}")
+            raise DecodeError(
+                "too-large", f"the response to relay has {len(message)} bytes; the limit is {limit}"
+            )
         address = self._reachable(relay.name, relay.address)
         if address is None:
             raise DecodeError("bad-address", "the relayed response has no destination address")
         entry = self._find(relay.name, address)
         if entry is None:
-            raise DecodeError("relay-unknown-destination", f"{relay.name!r} at {relay.address}")
+            raise DecodeError(
+                "relay-unknown-destination",
+                f"the relay destination {relay.name!r} at {relay.address} is not a known member",
+            )
         if entry.member.name == core.name:
             return self._deliver(message, source)
         # Validate the response first, because the next member would attribute a malformed response

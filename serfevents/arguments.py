@@ -59,7 +59,9 @@ def check_keys(keys: object) -> None:
     A function is required so that the state machine always reads the current keys.
     """
     if keys is not None and not callable(keys):
-        raise TypeError(f"keys must be a function that returns them, not {type(keys).__name__}")
+        raise TypeError(
+            f"keys must be a function that returns the encryption keys, not {type(keys).__name__}"
+        )
 
 
 def check_record(name: str, meta: bytes, versions: bytes) -> None:
@@ -79,9 +81,11 @@ def check_address(address: Address) -> Address:
         case [str(host), int(port)] if host and 0 < port < 65536:
             packed = pack_ip(host)
         case _:
-            raise ValueError(f"not an address (host, port): {address!r}")
+            raise ValueError(f"expected an address (host, port), not {address!r}")
     if not any(packed):
-        raise ValueError(f"others can't reach {host}: pass the address that peers should use")
+        raise ValueError(
+            f"peers cannot reach this member at {host}: pass the address that peers should use"
+        )
     return unpack_ip(packed), port
 
 

@@ -235,7 +235,12 @@ class Core:
         if ltime < clock.time:
             return True
         if ltime - clock.time > self.config.ltime_jump_max:
-            self.reject(source, "ltime-too-far", f"Lamport time {ltime}, local clock {clock.time}")
+            self.reject(
+                source,
+                "ltime-too-far",
+                f"the message's Lamport time {ltime} is too far ahead of the local clock "
+                f"({clock.time})",
+            )
             return False
         clock.witness(ltime)
         self.clock_moved()

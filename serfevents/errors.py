@@ -51,7 +51,9 @@ class PayloadTooLarge(SerfEventsError):
     """
 
     def __init__(self, what: str, size: int, limit: int) -> None:
-        super().__init__(f"a {what} of {size} bytes exceeds the limit of {limit}")
+        super().__init__(
+            f"the size of the {what} is {size} bytes, which exceeds the limit of {limit}"
+        )
         self.what = what
         self.size = size
         self.limit = limit
@@ -80,7 +82,7 @@ class UnknownQuery(SerfEventsError):
     """
 
     def __init__(self, query: int, reason: str) -> None:
-        super().__init__(f"query {query} can't be answered: {reason}")
+        super().__init__(f"cannot respond to query {query}: {reason}")
         self.query = query
         self.reason = reason
 
@@ -94,7 +96,7 @@ class UnsupportedVersion(SerfEventsError):
     """
 
     def __init__(self, what: str, needed: int) -> None:
-        super().__init__(f"{what} needs protocol version {needed}")
+        super().__init__(f"{what} needs Serf protocol version {needed} or later")
         self.what = what
         self.needed = needed
 

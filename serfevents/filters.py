@@ -99,7 +99,11 @@ def _check_size(sizes: Iterable[int]) -> None:
     for size in sizes:
         room -= size
         if room < 0:
-            raise InvalidExpression("too-large", f"more than {INSTRUCTIONS_MAX} instructions")
+            raise InvalidExpression(
+                "too-large",
+                f"the query's tag expressions compile to more than {INSTRUCTIONS_MAX} "
+                "instructions in total",
+            )
 
 
 def _compile_anew(blob: bytes) -> tuple[_Filter, int]:

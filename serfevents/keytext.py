@@ -39,11 +39,11 @@ def decode_key(text: str) -> bytes:
     letters = text.rstrip("=")
     padding = len(text) - len(letters)
     if len(text) % 4 or padding > 2 or not all(letter in _VALUES for letter in letters):
-        raise ValueError("not base64")
+        raise ValueError("the key is not valid base64")
     total = 0
     for letter in letters:
         total = total << 6 | _VALUES[letter]
     spare = 2 * padding
     if total & ((1 << spare) - 1):
-        raise ValueError("not base64")
+        raise ValueError("the key is not valid base64")
     return (total >> spare).to_bytes(len(letters) * 3 // 4, "big")

@@ -102,5 +102,7 @@ def unpack_ip(packed: bytes) -> str:
     if packed.startswith(_MAPPED_PREFIX) and len(packed) == 16:
         packed = packed[12:]
     if len(packed) not in (4, 16):
-        raise DecodeError("bad-address", f"an IP of {len(packed)} bytes")
+        raise DecodeError(
+            "bad-address", f"an IP address must have 4 or 16 bytes, not {len(packed)}"
+        )
     return str(ipaddress.ip_address(packed))

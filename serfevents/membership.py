@@ -206,7 +206,10 @@ class Membership:
 
     def _is_plausible(self, name: str, ltime: int, source: Source) -> bool:
         if not 0 < len(name) <= NAME_SIZE_MAX:
-            raise DecodeError("bad-name", f"a name of {len(name)} characters")
+            raise DecodeError(
+                "bad-name",
+                f"a member name must have 1 to {NAME_SIZE_MAX} characters, not {len(name)}",
+            )
         return self._core.witness(self._core.clock, ltime, source)
 
     def _pass_on(self, name: str, payload: bytes, news: bool) -> bool:

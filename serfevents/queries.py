@@ -223,8 +223,8 @@ class Queries:
             core.require_room(_QUERY)
         elif len(concerned) > config.direct_query_max:
             raise ValueError(
-                f"a query to {len(concerned)} members must be broadcast: "
-                f"direct_query_max is {config.direct_query_max}"
+                f"a direct query cannot address {len(concerned)} members, because "
+                f"direct_query_max is {config.direct_query_max}: broadcast the query instead"
             )
         query.id = core.rng.getrandbits(ID_BITS)
         core.query_clock.increment()
@@ -286,7 +286,9 @@ class Queries:
             if key in self._over:
                 core.stats.query_late += 1
             else:
-                core.reject(source, "unknown-query", f"a response from {response.source!r}")
+                core.reject(
+                    source, "unknown-query", f"{response.source!r} responded to an unknown query"
+                )
             return False
         if response.flags & FLAG_ACK:
             return self._process_ack(opened, response.source, source)
@@ -295,7 +297,9 @@ class Queries:
     def _process_ack(self, opened: _Open, name: str, source: Source) -> bool:
         stats = self._core.stats
         if not opened.wants_ack:
-            self._core.reject(source, "unwanted-ack", f"from {name!r}")
+            self._core.reject(
+                source, "unwanted-ack", f"{name!r} acknowledged a query that did not request acks"
+            )
             return False
         if name in opened.acks:
             stats.query_duplicate_acks += 1
@@ -332,7 +336,12 @@ class Queries:
         if name in opened.expected or name in opened.acks or name in opened.responses:
             return True
         if not opened.room:
-            self._core.reject(source, "too-many-answers", f"from {name!r}")
+            self._core.reject(
+                source,
+                "too-many-answers",
+                f"dropped a response or ack from {name!r}: too many unexpected members have "
+                "responded to the query",
+            )
             return False
         opened.room -= 1
         return True
@@ -425,7 +434,7 @@ def check_filter_arguments(nodes: Iterable[str] | None, tags: Mapping[str, str])
         return ()
     if isinstance(nodes, str) or not isinstance(nodes, Iterable):
         raise TypeError(f"nodes must be a list of names, not {nodes!r}")
-    names = tuple(check_text(name, "each of nodes") for name in nodes)
+    names = tuple(check_text(name, "each element of nodes") for name in nodes)
     if not names:
         warnings.warn(
             "an empty `nodes` queries every member: pass nodes=None to query all members",

@@ -113,8 +113,8 @@ class KeyRotation:
         if failed := sorted(self._roster.failed):
             names = ", ".join(failed[:NAMES_SHOWN]) + ", ..." * (len(failed) > NAMES_SHOWN)
             return (
-                f"failed members would be locked out: {names}; wait until they are back, or "
-                "remove them with force_leave"
+                f"failed members would be locked out: {names}; wait until those members are "
+                "back, or remove them with force_leave"
             )
         if self._roster.active_count > result.responses:
             return "a member joined during the rotation; run the rotation again"
@@ -137,13 +137,13 @@ def _fault(rotation: Rotation, result: KeysAnswered) -> str:
         case Stage.VERIFY_INSTALLED:
             count = dict(result.keys).get(key, 0)
             if count < result.members:
-                return f"{count}/{result.members} members show the new key"
+                return f"only {count}/{result.members} members report the new key as installed"
             if not all(_is_key(text) for text, _ in result.keys):
                 return "a member reports a key that is not valid"
         case Stage.VERIFY_USED:
             count = dict(result.primary_keys).get(key, 0)
             if count < result.members:
-                return f"{count}/{result.members} members show the new key as primary"
+                return f"only {count}/{result.members} members report the new key as primary"
         case Stage.VERIFY_REMOVED:
             if others := [text for text, _ in result.keys if text != key]:
                 return f"{len(others)} other keys are still installed"
@@ -195,7 +195,7 @@ def check_rotation(rotation: bytes | Rotation) -> Rotation:
     if not isinstance(rotation, Rotation):
         raise TypeError(f"rotation must be a key or a Rotation, not {type(rotation).__name__}")
     if rotation.stage is Stage.DONE:
-        raise ValueError("this rotation is complete")
+        raise ValueError("this key rotation is already complete and cannot be resumed")
     for key in (rotation.key, *rotation.old_keys):
         check_key(key)
     return rotation

@@ -619,7 +619,7 @@ class SerfEvents:
         """Declare that a failed member has left; `prune` also removes it from the member list."""
         self._require_running()
         if check_name(name) == self._core.name:
-            raise ValueError("cannot force this member itself to leave: call `leave`")
+            raise ValueError("a member cannot force itself to leave: call `leave`")
         self._at(now, lambda: self._force_leave(name, prune=prune))
 
     def _force_leave(self, name: str, *, prune: bool) -> None:

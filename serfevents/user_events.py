@@ -209,7 +209,11 @@ class UserEvents:
             if self.buffer.take_replayed(event):
                 core.pass_on(_EVENT, payload, ltime=event.ltime)
         else:
-            core.reject(source, outcome, f"{event.name} of Lamport time {event.ltime}")
+            core.reject(
+                source,
+                outcome,
+                f"dropped the user event {event.name} with Lamport time {event.ltime}",
+            )
         return False
 
     def replay(self, events: Iterable[UserEvent], source: Source) -> None:
@@ -246,7 +250,11 @@ class UserEvents:
     def _is_plausible(self, event: UserEvent, source: Source) -> bool:
         size = len(event.name) + len(event.payload)
         if size > USER_EVENT_SIZE_MAX:
-            self._core.reject(source, "too-large", f"a user event of {size} bytes")
+            self._core.reject(
+                source,
+                "too-large",
+                f"the user event has {size} bytes; the limit is {USER_EVENT_SIZE_MAX}",
+            )
             return False
         return self._core.witness(self._core.event_clock, event.ltime, source)
 

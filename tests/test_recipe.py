@@ -110,7 +110,7 @@ def test_a_stale_read_is_found() -> None:
 @pytest.mark.parametrize("tally", [Chancy, Forgetful])
 def test_an_application_that_differs_from_server_to_server_is_found(tally: type[Tally]) -> None:
     """By the comparison of servers, or by a client that was given a wrong total before that."""
-    found = "not deterministic, or its snapshot forgets|The history is not linearizable"
+    found = "not deterministic, or its snapshot omits|The history is not linearizable"
     with pytest.raises((InvariantBroken, AssertionError), match=found):
         check_service(tally=tally)
 
@@ -142,5 +142,5 @@ class CutShort(Planted):
 
 @pytest.mark.parametrize("disk_type", [Unsynced, CutShort])
 def test_a_missing_sync_and_a_write_cut_short_are_found(disk_type: type[Planted]) -> None:
-    with pytest.raises(AssertionError, match=r"were written|never written"):
+    with pytest.raises(AssertionError, match=r"lost writes|completed writes|never written"):
         check_storage(lambda disk: WalStorage(disk_type(disk), log_id=bytes(16)))

@@ -60,7 +60,7 @@ def test_several_gzip_files_in_one_are_one_text(reader: ModuleType) -> None:
         (lzma.compress(b"0"), "compressed with xz"),
         (b"\x28\xb5\x2f\xfd\0", "compressed with zstd"),
         (b"PK\x03\x04", "a zip archive"),
-        (gzip.compress(b"0 25" * 99, mtime=0)[:-12], "the gzip data ends too early"),
+        (gzip.compress(b"0 25" * 99, mtime=0)[:-12], "the gzip data is truncated"),
         (gzip.compress(b"0 25", mtime=0)[:-8] + b"damaged!", "the gzip data is damaged"),
     ],
 )
@@ -79,7 +79,7 @@ def test_a_small_file_cannot_unpack_to_any_size(
     monkeypatch.setattr(reader, "UNPACKED_MAX", 10)
 
     assert reader.decode_saved(gzip.compress(b"1234567890")) == "1234567890"
-    with pytest.raises(ValueError, match="the gzip data holds too much"):
+    with pytest.raises(ValueError, match="the gzip data exceeds the decompressed size limit"):
         reader.decode_saved(b"".join(gzip.compress(b"x" * size) for size in sizes))
 
 

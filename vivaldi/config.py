@@ -119,14 +119,12 @@ class Config:
         # The upper bounds keep every product in an update finite. The lower bounds are far above
         # the smallest error and distance that the default profile handles (`ERROR_MIN`,
         # `SAME_PLACE`).
-        _check(
-            "error_max", self.error_max, 0.1 <= self.error_max <= 1e3, "at least 0.1, at most 1000"
-        )
+        _check("error_max", self.error_max, 0.1 <= self.error_max <= 1e3, "from 0.1 to 1000")
         _check(
             "rtt_max",
             self.rtt_max,
             1e-3 <= self.rtt_max <= 1e6,
-            "at least 0.001, at most a million",
+            "from 0.001 to 1000000",
         )
         _check(
             "gravity_rho",
@@ -137,7 +135,7 @@ class Config:
         for field in ("error_step", "position_step", "averaging"):
             value = getattr(self, field)
             _check(field, value, 0 < value <= 1, "greater than 0 and at most 1")
-        _check("centring", self.centring, 0 <= self.centring < 0.05, "at least 0, below 0.05")
+        _check("centring", self.centring, 0 <= self.centring < 0.05, "at least 0 and below 0.05")
         _check(
             "filter_percentile",
             self.filter_percentile,
@@ -166,7 +164,7 @@ class Config:
         ):
             value = getattr(self, field)
             whole = isinstance(value, int) and least <= value <= most
-            _check(field, value, whole, f"a whole number from {least} to {most}")
+            _check(field, value, whole, f"an integer from {least} to {most}")
 
 
 _NUMBERS = (
@@ -185,4 +183,4 @@ _NUMBERS = (
 
 def _check(field: str, value: object, fits: bool, rule: str) -> None:
     if not fits:
-        raise ValueError(f"{field} is {value}, it must be {rule}")
+        raise ValueError(f"{field} must be {rule}, not {value}")

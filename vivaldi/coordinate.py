@@ -139,8 +139,9 @@ class Coordinate:
         check_coordinate(other, "other")
         if len(self.vector) != len(other.vector) or self.space != other.space:
             raise IncompatibleCoordinates(
-                f"no distance from {self.dimensions} dimensions of space {self.space!r} "
-                f"to {other.dimensions} of {other.space!r}"
+                f"cannot compute the distance from a coordinate with {self.dimensions} dimensions "
+                f"in space {self.space!r} to one with {other.dimensions} dimensions in space "
+                f"{other.space!r}"
             )
         raw = dist(self.vector, other.vector) + self.height + other.height
         adjusted = raw + self.adjustment + other.adjustment
@@ -156,7 +157,9 @@ class Coordinate:
             IncompatibleCoordinates: The two coordinates belong to different spaces.
         """
         if not self.is_compatible_with(other):
-            raise IncompatibleCoordinates("the coordinates are of different spaces or dimensions")
+            raise IncompatibleCoordinates(
+                "the coordinates have different spaces or different numbers of dimensions"
+            )
         return dist(self.vector, other.vector) + abs(self.height - other.height)
 
     @property
@@ -189,11 +192,11 @@ class Coordinate:
             DecodeError: The payload is empty, has another version, or is not a coordinate.
         """
         if not payload:
-            raise DecodeError("the payload is empty")
+            raise DecodeError("the ping payload is empty")
         if payload[0] != PING_VERSION:
-            raise DecodeError(f"the ping version is {payload[0]}, not {PING_VERSION}")
+            raise DecodeError(f"the ping payload has version {payload[0]}, expected {PING_VERSION}")
         if len(payload) > PAYLOAD_BYTES_MAX:
-            raise DecodeError(f"the payload is longer than {PAYLOAD_BYTES_MAX} bytes")
+            raise DecodeError(f"the ping payload is longer than {PAYLOAD_BYTES_MAX} bytes")
         # `max_buffer_size` also limits the number of items that a list or map may declare. Without
         # that limit, msgpack would allocate memory for a hundred million items at each of hundreds
         # of nested headers.
@@ -202,7 +205,7 @@ class Coordinate:
         try:
             fields = unpacker.unpack()
         except (ValueError, TypeError, msgpack.OutOfData) as error:
-            raise DecodeError(f"the payload is not msgpack: {error}") from error
+            raise DecodeError(f"the ping payload is not msgpack: {error}") from error
         return cls.from_json(fields, space=space)
 
     def to_json(self) -> dict[str, float | list[float]]:
@@ -222,12 +225,12 @@ class Coordinate:
             DecodeError: `fields` is not a mapping, or a field is not numeric.
         """
         if not isinstance(fields, Mapping):
-            raise DecodeError("a coordinate is a map of Adjustment, Error, Height and Vec")
+            raise DecodeError("a coordinate must be a map of Adjustment, Error, Height and Vec")
         vector = fields.get("Vec", ())
         if not isinstance(vector, Sequence) or isinstance(vector, str | bytes):
-            raise DecodeError("Vec is not a list")
+            raise DecodeError("the coordinate's Vec is not a list")
         if len(vector) > DIMENSIONS_MAX:
-            raise DecodeError(f"Vec has more than {DIMENSIONS_MAX} dimensions")
+            raise DecodeError(f"the coordinate's Vec has more than {DIMENSIONS_MAX} dimensions")
         return cls(
             tuple([number(x, "Vec") for x in vector]),
             number(fields.get("Error", 0.0), "Error"),

@@ -98,7 +98,8 @@ def _time(value: float, line: int) -> float | None:
         return value
     if value < 0.0 and value != -1.0 and isfinite(value):
         raise ValueError(
-            f"line {line}: {value:g} is not a round trip time; a missing one is -1 or nan"
+            f"line {line}: {value:g} is not a round trip time; write -1 or nan for a missing "
+            "measurement"
         )
     return None
 
@@ -183,13 +184,14 @@ def _square(table: _Cells, decimal: str) -> tuple[list[_Row], tuple[str, ...]]:
     wrong = next((n for row, (n, _) in zip(rows, body, strict=True) if len(row) != size), None)
     if size < 2 or wrong is not None:
         raise ValueError(
-            f"line {wrong or table[0][0]}: the matrix has {size} rows, but not as many columns here"
+            f"line {wrong or table[0][0]}: the matrix has {size} rows, but this line has a "
+            "different number of columns"
         )
     labels = header[1:] if header and names and len(header) > size else header or names
     if len(labels) not in (0, size):
         raise ValueError(
-            f"line {table[0][0]}: {len(labels)} names for {size} columns; if names have spaces, "
-            "separate them by semicolons"
+            f"line {table[0][0]}: the header has {len(labels)} names for {size} columns; if names "
+            "have spaces, separate the names by semicolons"
         )
     if names and labels != names:
         raise ValueError("the names of the rows must match the column names, in the same order")

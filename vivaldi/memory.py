@@ -69,7 +69,9 @@ class Memory:
             raise DecodeError("saved state must be a map of Coordinate, Space and RoundTrips")
         version = fields.get("Version", 1)
         if type(version) is not int or version < 1:
-            raise DecodeError(f"Version is {version!r}, not a positive integer")
+            raise DecodeError(
+                f"the saved state's Version must be a positive integer, not {version!r}"
+            )
         if version > FORMAT_VERSION:
             raise DecodeError(
                 f"saved state has version {version}; this release reads up to {FORMAT_VERSION}: "
@@ -77,7 +79,7 @@ class Memory:
             )
         round_trips = fields.get("RoundTrips")
         if not isinstance(round_trips, Sequence) or isinstance(round_trips, str | bytes):
-            raise DecodeError("RoundTrips is not a list")
+            raise DecodeError("the saved state's RoundTrips is not a list")
         return cls(
             Coordinate.from_json(fields.get("Coordinate"), space=fields["Space"]),
             tuple([_round_trips(pair) for pair in round_trips]),
@@ -109,7 +111,7 @@ def aged(memory: Memory, *, age: float, error_max: float) -> Memory:
     if not isinstance(age, (int, float)):
         raise TypeError(f"age must be a number of seconds, not {type(age).__name__}")
     if not (isfinite(age) and age >= 0.0):
-        raise ValueError(f"age is {age}, it must be finite and at least 0 seconds")
+        raise ValueError(f"age must be finite and at least 0 seconds, not {age}")
     own = memory.coordinate
     error = max(own.error, ERROR_RESTORED_MIN) + ERROR_PER_HOUR * age / 3600.0
     coordinate = Coordinate(

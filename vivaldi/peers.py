@@ -128,8 +128,9 @@ class Peers:
     def _check_origin(self, origin: Coordinate) -> None:
         if origin.space != self.space or origin.dimensions != self.dimensions:
             raise IncompatibleCoordinates(
-                f"no distance from {origin.dimensions} dimensions of space {origin.space!r} "
-                f"to {self.dimensions} of {self.space!r}"
+                f"cannot compute the distance from a coordinate with {origin.dimensions} "
+                f"dimensions in space {origin.space!r} to peers with {self.dimensions} dimensions "
+                f"in space {self.space!r}"
             )
 
     def nearest(self, origin: Coordinate, count: int = 1) -> list[tuple[str, float]]:
@@ -140,7 +141,7 @@ class Peers:
             ValueError: `count` is negative.
         """
         if count < 0:
-            raise ValueError(f"count is {count}, it must be at least 0")
+            raise ValueError(f"count must be at least 0, not {count}")
         return [pair for pair in self.rank(origin)[:count] if pair[1] < inf]
 
     def within(self, origin: Coordinate, rtt: float) -> list[tuple[str, float]]:
@@ -180,7 +181,7 @@ def _check_name(peer: str) -> str:
     Without this check, such an object would silently be treated as an unknown peer.
     """
     if not isinstance(peer, str) and hasattr(peer, "name"):
-        raise TypeError(f"a peer is identified by its name, not by a {type(peer).__name__}")
+        raise TypeError(f"a peer's name must be a string, not {type(peer).__name__}")
     return peer
 
 

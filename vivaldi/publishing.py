@@ -47,9 +47,9 @@ class Publisher:
 
     def __init__(self, *, share: float = 0.05, distance_min: float = 50e-6) -> None:
         if not (isfinite(share) and share > 0.0):
-            raise ValueError(f"share is {share}, it must be finite and greater than 0")
+            raise ValueError(f"share must be finite and greater than 0, not {share}")
         if not (isfinite(distance_min) and distance_min >= 0.0):
-            raise ValueError(f"distance_min is {distance_min}, it must be finite and at least 0")
+            raise ValueError(f"distance_min must be finite and at least 0, not {distance_min}")
         self._share = share
         self._distance_min = distance_min
         self.published: Coordinate | None = None

@@ -201,13 +201,17 @@ def _check_milliseconds(rows: Sequence[Sequence[float]]) -> None:
     if not times:
         return
     if max(times) < 1.0:
-        seen, other = f"no round trip is above {max(times):g}", "unit=1.0 if they are seconds"
+        seen, other = f"no round trip is above {max(times):g}", "unit=1.0 if the values are seconds"
     elif (median := quantile(times, 0.5)) > 3000.0:
-        seen, other = f"half are above {median:g}", "unit=1e-6 if they are microseconds"
+        seen, other = (
+            f"half of the round trips are above {median:g}",
+            "unit=1e-6 if the values are microseconds",
+        )
     else:
         return
     raise ValueError(
-        f"the unit is not clear: {seen}. Pass {other}, or check_unit=False if they are milliseconds"
+        f"the unit of the matrix is not clear: {seen}. Pass {other}, or check_unit=False if the "
+        "values are milliseconds"
     )
 
 

@@ -211,7 +211,7 @@ class Acl:
             ValueError: There is no such operation.
         """
         if operation not in OPERATIONS:
-            raise ValueError(f"unknown operation {operation!r}")
+            raise ValueError(f"unknown operation {operation!r} in an access check")
         right = OPERATIONS[operation]
         if right is None:
             return Decision(True, "operator", "", Level.DENY, Cause.NOT_ASKED)

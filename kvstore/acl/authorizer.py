@@ -264,7 +264,7 @@ class Authorizer:
             ValueError: There is no such resource.
         """
         if resource not in RESOURCES:
-            raise ValueError(f"no resource is called {resource!r}")
+            raise ValueError(f"unknown ACL resource type {resource!r}")
         found = self._find(resource, label)
         if found is None and resource in {"mesh", "peering"}:
             found = self._find("operator", label)

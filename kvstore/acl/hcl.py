@@ -11,6 +11,9 @@ The parser differs from HashiCorp's parser in two ways. This parser also accepts
 and the escape `\/`. It rejects text after a JSON object and a missing final brace, which
 HashiCorp's parser ignores.
 
+Applications put this parser's error messages into replicated results, which must be equal on
+servers of different releases. The wording of those messages therefore must not change.
+
 Source: github.com/hashicorp/hcl 1.0.0, hcl/{scanner,parser,strconv}, json/parser.
 """
 

@@ -94,7 +94,7 @@ def _rules(reader: Reader, items: tuple[Item, ...], *, legacy: bool) -> Iterator
         if prefix:
             resource = resource.removesuffix("_prefix")
         if resource not in known or (prefix and resource in UNLABELLED):
-            raise reader.error(f"no rule is called {item.name!r}", item.offset)
+            raise reader.error(f"unknown rule type {item.name!r}", item.offset)
         if resource in UNLABELLED:
             found = [Rule(resource, level=_level(reader, item))]
         else:
@@ -104,7 +104,7 @@ def _rules(reader: Reader, items: tuple[Item, ...], *, legacy: bool) -> Iterator
             ]
         count += len(found)
         if count > RULES_MAX:
-            raise reader.error(f"more than {RULES_MAX} rules", item.offset)
+            raise reader.error(f"the document has more than {RULES_MAX} rules", item.offset)
         yield from found
 
 
@@ -113,12 +113,14 @@ def _labelled(reader: Reader, resource: str, label: Item, *, prefix: bool) -> Ru
     levels: dict[str, Level] = {}
     for item in _object(reader, label):
         if item.name != "policy" and (item.name, resource) != ("intentions", "service"):
-            raise reader.error(f"a rule of {resource} has no field {item.name!r}", item.offset)
+            raise reader.error(
+                f"unknown field {item.name!r} in a rule of type {resource}", item.offset
+            )
         if item.name in levels:
-            raise reader.error(f"{item.name} is given twice", item.offset)
+            raise reader.error(f"the field {item.name} is given twice", item.offset)
         levels[item.name] = _level(reader, item)
     if "policy" not in levels:
-        raise reader.error(f"the rule for {label.name!r} has no policy", label.offset)
+        raise reader.error(f"the rule for {label.name!r} has no policy field", label.offset)
     try:
         return Rule(resource, label.name, levels["policy"], prefix, levels.get("intentions"))
     except ValueError as error:
@@ -135,5 +137,5 @@ def _object(reader: Reader, item: Item) -> tuple[Item, ...]:
 def _level(reader: Reader, item: Item) -> Level:
     level = _LEVELS.get(item.value) if isinstance(item.value, str) else None
     if level is None:
-        raise reader.error(f"{item.name} is not one of {', '.join(_LEVELS)}", item.offset)
+        raise reader.error(f"{item.name} must be one of {', '.join(_LEVELS)}", item.offset)
     return level

@@ -47,7 +47,7 @@ def legacy_token(
     if id in ROOTS:
         raise ValueError(f"cannot resolve root ACL: {id!r} is a built-in policy")
     if type not in {CLIENT, MANAGEMENT}:
-        raise ValueError(f"the type is {type!r}, it must be {CLIENT!r} or {MANAGEMENT!r}")
+        raise ValueError(f"the token type must be {CLIENT!r} or {MANAGEMENT!r}, not {type!r}")
     parsed = parse_rules(rules, legacy=True)
     management = type == MANAGEMENT
     anonymous = id == ANONYMOUS_ID

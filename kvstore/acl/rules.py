@@ -91,7 +91,9 @@ def _check_rules(
     _check_tuple(attribute.name, value, "rules", RULES_MAX)
     for rule in value:
         if type(rule) is not Rule:
-            raise TypeError(f"{attribute.name} holds {type(rule).__name__}, it must hold Rule")
+            raise TypeError(
+                f"{attribute.name} must contain only Rule objects, not {type(rule).__name__}"
+            )
 
 
 @frozen
@@ -125,18 +127,20 @@ class Rule:
         check_text("resource", self.resource, NAME_SIZE_MAX)
         check_text("label", self.label, LABEL_SIZE_MAX)
         if type(self.prefix) is not bool:
-            raise TypeError(f"prefix is {type(self.prefix).__name__}, it must be bool")
+            raise TypeError(f"prefix must be a bool, not {type(self.prefix).__name__}")
         if self.resource in UNLABELLED:
             if self.label or self.prefix:
-                raise ValueError(f"{self.resource} has no labels")
+                raise ValueError(f"a rule for {self.resource} cannot have a label or a prefix")
         elif self.resource not in LABELLED:
-            raise ValueError(f"no resource is called {self.resource!r}")
+            raise ValueError(f"unknown ACL resource type {self.resource!r}")
         if self.level is Level.LIST and self.resource != "key":
-            raise ValueError(f"list is a level of keys, not of {self.resource}")
+            raise ValueError(f"the level list is valid only for keys, not for {self.resource}")
         if self.intentions is not None and (
             self.resource != "service" or self.intentions is Level.LIST
         ):
-            raise ValueError("intentions are deny, read or write, and belong to services")
+            raise ValueError(
+                "intentions must be deny, read or write, and is valid only in a service rule"
+            )
 
     @property
     def form(self) -> str:
@@ -237,8 +241,8 @@ class Token:
     def __attrs_post_init__(self) -> None:
         check_text("secret", self.secret, NAME_SIZE_MAX)
         if type(self.management) is not bool:
-            raise TypeError(f"management is {type(self.management).__name__}, it must be bool")
+            raise TypeError(f"management must be a bool, not {type(self.management).__name__}")
         if self.expires is not None and type(self.expires) is not int:
-            raise TypeError(f"expires is {type(self.expires).__name__}, it must be int")
+            raise TypeError(f"expires must be an int, not {type(self.expires).__name__}")
         if self.expires is not None and not 0 <= self.expires < 1 << 63:
-            raise ValueError(f"expires is {self.expires}, it must be from 0 to 2**63 - 1")
+            raise ValueError(f"expires must be from 0 to 2**63 - 1, not {self.expires}")

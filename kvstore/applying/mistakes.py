@@ -24,9 +24,9 @@ SUSPECT: Final = frozenset({Malformed, TxnFailed})
 _NAMES: Final = {NoneType: "None", Keep: "KEEP"}
 # The advice to append to an error message, by actual type and expected type.
 _ADVICE: Final[Mapping[tuple[type, type], str]] = {
-    (str, bytes): ": encode it first",
-    (list, tuple): ": write tuple(...) around it",
-    (str, tuple): ": write (text,) for a single one",
+    (str, bytes): ": encode the string first",
+    (list, tuple): ": convert the list with tuple(...)",
+    (str, tuple): ": write (text,) for a single string",
 }
 
 
@@ -42,7 +42,9 @@ def check_types(command: object) -> None:
             raise TypeError(f"{kind.__name__}.{name} must be {wanted}, not {found}{advice}")
         for item in value if type(value) is tuple else ():
             if not _fits(item, get_args(hint)[0]):
-                raise TypeError(f"{kind.__name__}.{name} cannot hold {item!r:.80}")
+                raise TypeError(
+                    f"{kind.__name__}.{name} contains an item of the wrong type: {item!r:.80}"
+                )
             if attrs.has(type(item)):
                 check_types(item)
 
@@ -50,20 +52,20 @@ def check_types(command: object) -> None:
 def check_text(name: str, text: object) -> None:
     """Raise TypeError if an argument is not a `str`."""
     if type(text) is not str:
-        raise TypeError(f"{name} must be text, not {type(text).__name__}")
+        raise TypeError(f"{name} must be a string, not {type(text).__name__}")
 
 
 def check_actor(actor: object) -> None:
     """Raise TypeError if an actor is neither an accessor ID nor None."""
     if actor is not None and type(actor) is not str:
-        raise TypeError(f"actor must be text or None, not {type(actor).__name__}")
+        raise TypeError(f"actor must be a string or None, not {type(actor).__name__}")
 
 
 def time_error(now: object) -> Exception:
     """Return the error for a proposer's time that has the wrong type or is out of range."""
     if type(now) is not int:
-        return TypeError(f"now must be whole milliseconds, not {type(now).__name__}")
-    return ValueError(f"now must be 0 to 2**62, not {now}")
+        return TypeError(f"now must be an integer number of milliseconds, not {type(now).__name__}")
+    return ValueError(f"now must be from 0 to 2**62, not {now}")
 
 
 @cache

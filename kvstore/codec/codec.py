@@ -60,7 +60,7 @@ def encode_command(command: Command, *, now: int | None = None, actor: str | Non
     """
     found = COMMANDS.get(type(command))
     if found is None:
-        raise TypeError(f"{type(command).__name__} is not a command that can be written")
+        raise TypeError(f"cannot encode {type(command).__name__} as a command")
     if now is not None and (type(now) is not int or not 0 <= now <= TIME_MAX):
         raise time_error(now)
     if actor is not None:
@@ -131,7 +131,7 @@ def encode_result(result: Result) -> bytes:
     """
     found = RESULTS.get(type(result))
     if found is None:
-        raise TypeError(f"{type(result).__name__} is not a result")
+        raise TypeError(f"cannot encode {type(result).__name__} as a result")
     kind, form = found
     try:
         return pack((VERSION, kind, *form.write(result)))

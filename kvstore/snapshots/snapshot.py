@@ -137,7 +137,7 @@ class SnapshotWriter:
 
     def __init__(self, view: Source, *, since: int | None = None, compress: bool = False) -> None:
         if not isinstance(view, Source):
-            raise TypeError(f"{type(view).__name__} is not a view of a store")
+            raise TypeError(f"view must be the result of `Store.view()`, not {type(view).__name__}")
         if since is not None and type(since) is not int:
             raise TypeError(f"since must be an index or None, not {type(since).__name__}")
         self._view = view
@@ -157,7 +157,7 @@ class SnapshotWriter:
     def __next__(self) -> bytes:
         if self._is_closed and not self._is_complete:
             # StopIteration would make a truncated snapshot look complete to the caller.
-            raise ValueError("the snapshot writer was closed before its last piece")
+            raise ValueError("the snapshot writer was closed before the whole snapshot was written")
         try:
             return next(self._pieces)
         except BaseException as error:
@@ -310,7 +310,7 @@ class SnapshotReader(Generic[Restored]):
                 continue.
         """
         if type(data) is not bytes:
-            raise TypeError(f"a piece must be bytes, not {type(data).__name__}")
+            raise TypeError(f"snapshot data must be bytes, not {type(data).__name__}")
         if self._failed is not None:
             raise self._failed
         try:

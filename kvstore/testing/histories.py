@@ -58,9 +58,14 @@ class Operation:
     def __attrs_post_init__(self) -> None:
         if self.returned is None:
             if self.output is not UNKNOWN:
-                raise ValueError(f"an operation that never returned has the output {self.output!r}")
+                raise ValueError(
+                    "an operation that never returned must have the output UNKNOWN, not "
+                    f"{self.output!r}"
+                )
         elif not self.called <= self.returned:
-            raise ValueError(f"returned at {self.returned}, before the call at {self.called}")
+            raise ValueError(
+                f"an operation cannot return at {self.returned}, before its call at {self.called}"
+            )
 
 
 @attrs.define
@@ -108,10 +113,10 @@ class Recorder:
             ValueError: There is no such operation, or it has returned already.
         """
         if not 0 <= operation < len(self._calls):
-            raise ValueError(f"there is no operation {operation}")
+            raise ValueError(f"the history has no operation {operation}")
         call = self._calls[operation]
         if call.returned is not None:
-            raise ValueError(f"operation {operation} has returned already")
+            raise ValueError(f"operation {operation} has already returned")
         call.returned = self._tick()
         call.output = output
 

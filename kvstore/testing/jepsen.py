@@ -174,7 +174,9 @@ def _nothing(text: str) -> str:
     if text.startswith("JEPSEN"):
         return "this is Jepsen's binary store: read history.edn in the same directory"
     begin = text.strip().splitlines()[0][:40]
-    return f"there is no step such as '4 :invoke :write 3'; the text begins with {begin!r}"
+    return (
+        f"the history contains no step such as '4 :invoke :write 3'; the text begins with {begin!r}"
+    )
 
 
 @attrs.frozen
@@ -224,7 +226,7 @@ def _steps_of_lines(text: str) -> Iterator[_Step]:
             break
         yield _Step(number, number, process, found["type"], found["f"], values, found["value"])
     if is_bare and unread:
-        raise LogError(unread, "this is not a step such as '4 :invoke :write 3'")
+        raise LogError(unread, "expected a step such as '4 :invoke :write 3'")
 
 
 def _steps_of_maps(text: str) -> Iterator[_Step]:
@@ -236,7 +238,7 @@ def _steps_of_maps(text: str) -> Iterator[_Step]:
         if isinstance(process, str) and process.startswith(":"):
             continue  # the nemesis
         if type(process) is not int:
-            raise LogError(line, "a step needs a :process, a number")
+            raise LogError(line, "a step needs a numeric :process")
         if kind not in _TYPES:
             raise LogError(line, f"a step needs a :type, one of {', '.join(_TYPES)}")
         if not isinstance(f, str):
@@ -281,19 +283,26 @@ class _Reader:
         self.steps += 1
         process = step.process
         if step.f not in _KINDS:
-            raise LogError(step.line, f"registers have no operation :{step.f[:40]}")
+            raise LogError(step.line, f"the register model has no operation :{step.f[:40]}")
         if step.type == "invoke":
             if process in self._open:
-                raise LogError(step.line, f"process {process} already has an open operation")
+                raise LogError(
+                    step.line,
+                    f"process {process} invokes an operation before its previous operation has "
+                    "completed",
+                )
             if len(self.calls) >= OPERATIONS_MAX:
-                raise LogError(step.line, f"there are more than {OPERATIONS_MAX} operations")
+                raise LogError(step.line, f"the history has more than {OPERATIONS_MAX} operations")
             call = _Call(process, step.f, _request(step)[0], step.time)
             self._open[process] = call
             self.calls.append(call)
             return
         known = self._open.pop(process, None)
         if known is None or known.f != step.f:
-            raise LogError(step.line, f"process {process} has no :{step.f} open")
+            raise LogError(
+                step.line,
+                f"process {process} completes a :{step.f} operation without a matching invocation",
+            )
         if step.type == "ok":
             _complete(known, step)
         elif step.type == "fail":
@@ -331,7 +340,7 @@ def _fail(call: _Call, step: _Step) -> None:
 def _request(step: _Step) -> tuple[_Request, Hashable]:
     """Return a step's request, and its value if the request is a read (otherwise None)."""
     if (parsed := _parse(step)) is None:
-        raise LogError(step.line, f"not a value for :{step.f}: {step.text[:40]!r}")
+        raise LogError(step.line, f"invalid value for :{step.f}: {step.text[:40]!r}")
     return parsed
 
 

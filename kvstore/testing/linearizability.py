@@ -89,7 +89,7 @@ def check(
     the number of operations that never returned.
     """
     if steps <= 0:
-        raise ValueError(f"a check needs at least one step, not {steps}")
+        raise ValueError(f"steps must be at least 1, not {steps}")
     # Histories mix request types, so the caller must ensure that the model supports them.
     anything: Model[Any, Any, Any] = model
     parts: dict[Hashable, list[Operation]] = {}
@@ -120,8 +120,8 @@ def _require_output(model: Model[Any, Any, Any], history: list[Operation]) -> No
     if not any(each.output is not UNKNOWN and model.checks_output(each.input) for each in history):
         problem = "has no output that the model checks" if history else "is empty"
         raise ValueError(
-            f"the history {problem}, so nothing was checked; "
-            "if that is right, pass allow_empty=True"
+            f"the history {problem}, so nothing was checked; if that is intended, pass "
+            "allow_empty=True"
         )
 
 

@@ -277,7 +277,9 @@ class Locks(Model[Hashable, LockInput, bool]):
         """Reject requests without an owner, and histories with owner and key swapped."""
         requests: list[tuple[Hashable, Any]] = [(each.client, each.input) for each in history]
         if any(request.owner is None for _, request in requests):
-            raise ValueError("the owner of a lock must not be None, which stands for a free lock")
+            raise ValueError(
+                "the owner of a lock must not be None, because None represents a free lock"
+            )
         if len({client for client, _ in requests}) > 1 and all(
             request.key == client != request.owner for client, request in requests
         ):

@@ -61,8 +61,8 @@ def decode_saved(data: bytes, *, code_page: str | None = None) -> str:
             return data.decode(code_page)
         line = data.count(b"\n", 0, error.start) + 1
         raise ValueError(
-            f"line {line}: byte 0x{data[error.start]:02x} is not {encoding.upper()}: save the file "
-            "as UTF-8, or decode it with the encoding it has and pass the text"
+            f"line {line}: byte 0x{data[error.start]:02x} is not {encoding.upper()}: save the "
+            "file as UTF-8, or decode the file yourself and pass the string"
         ) from None
 
 
@@ -96,9 +96,13 @@ def _unpack(data: bytes) -> bytes:
             raise ValueError(f"the gzip data is damaged: {error}") from None
         room -= len(pieces[-1])
         if not member.eof:
-            short = "holds too much" if member.unconsumed_tail or not room else "ends too early"
+            short = (
+                "exceeds the decompressed size limit"
+                if member.unconsumed_tail or not room
+                else "is truncated"
+            )
             raise ValueError(f"the gzip data {short}")
         data = member.unused_data
         if not room and data.startswith(_GZIP):
-            raise ValueError("the gzip data holds too much")
+            raise ValueError("the gzip data exceeds the decompressed size limit")
     return b"".join(pieces)

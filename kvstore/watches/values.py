@@ -121,7 +121,7 @@ class WatchSpec:
         if type(self.kinds) is not tuple:
             raise TypeError(f"kinds must be a tuple, not {type(self.kinds).__name__}")
         if not self.kinds or not all(kind in BOTH for kind in self.kinds):
-            raise ValueError(f"kinds must be 'put' or 'delete', not {self.kinds}")
+            raise ValueError(f"kinds must contain 'put', 'delete' or both, not {self.kinds}")
         for name in ("previous", "keys_only", "once", "coalesce", "may_lag"):
             if type(getattr(self, name)) is not bool:
                 raise TypeError(f"{name} must be a bool, not {getattr(self, name)!r}")
@@ -164,7 +164,7 @@ def _check_selected(spec: WatchSpec) -> None:
 def check_whole(name: str, number: object, low: int) -> None:
     """Raise unless `number` is an integer of at least `low`."""
     if type(number) is not int:
-        raise TypeError(f"{name} must be a whole number, not {type(number).__name__}")
+        raise TypeError(f"{name} must be an integer, not {type(number).__name__}")
     if not low <= number <= INTEGER_MAX:
         raise ValueError(f"{name} must be from {low} to 2**63 - 1, not {number}")
 

@@ -63,4 +63,6 @@ def selected_by(query: Query) -> WatchSpec:
             return WatchSpec(prefix=prefix, start=start, end=end)
         case Keys(prefix=prefix):
             return WatchSpec(prefix=prefix)
-    raise TypeError(f"{type(query).__name__} is not a query to wait for")
+    raise TypeError(
+        f"cannot wait for {type(query).__name__}: expected a read command, such as Get or Range"
+    )

@@ -149,7 +149,9 @@ class Watches:
         try:
             changes = applied.changes
         except AttributeError:
-            raise TypeError(f"{type(applied).__name__} is not what Store.apply returned") from None
+            raise TypeError(
+                f"applied must be the result of `Store.apply`, not {type(applied).__name__}"
+            ) from None
         if changes:
             kept = self._store.state.tree.history.changes
             if not (kept and kept[-1] is changes[-1]):
@@ -175,7 +177,7 @@ class Watches:
             ValueError: `now` or `id` is out of range.
         """
         if type(spec) is not WatchSpec:
-            raise TypeError(f"{type(spec).__name__} is not a WatchSpec")
+            raise TypeError(f"spec must be a WatchSpec, not {type(spec).__name__}")
         self._warn_if_omitted(spec.actor, stacklevel=3)
         check_seconds("now", now)
         id_ = self._claim(id)
@@ -551,4 +553,4 @@ class Watches:
 
 def _check_store(store: object) -> None:
     if not isinstance(store, Store):
-        raise TypeError(f"{type(store).__name__} is not a Store")
+        raise TypeError(f"store must be a Store, not {type(store).__name__}")

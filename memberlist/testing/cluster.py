@@ -200,7 +200,7 @@ class Cluster(Network):
         """Return whether all running members have reported the crashed member `name` as dead."""
         self.expect(name)
         if name not in self.detections:
-            raise ValueError(f"{name} never crashed: call `crash` first")
+            raise ValueError(f"{name} has not crashed: call `crash` first")
         informed = self.detections[name].informed
         return all(other in informed for other in self.machines)
 
@@ -242,7 +242,7 @@ class Cluster(Network):
                 continue
             names = seen.keys() | truth.keys()
             other = min(each for each in names if seen.get(each) != truth.get(each))
-            return f"{name} has {seen.get(other)} as the record of {other}, not {truth.get(other)}"
+            return f"{name}'s record of {other} is {seen.get(other)}, expected {truth.get(other)}"
         return ""
 
     def converged(self, among: Iterable[str] | None = None) -> bool:

@@ -111,7 +111,11 @@ class Invariants:
         self._outputs += 1
         if type(output) is SendDatagram:
             if len(output.data) > self._datagram_size:
-                raise InvariantBroken("datagram-size", f"{name} sends {describe(output)}")
+                raise InvariantBroken(
+                    "datagram-size",
+                    f"{name} sent a datagram larger than {self._datagram_size} bytes: "
+                    f"{describe(output)}",
+                )
         elif type(output) in _MUST_BE_NEWER:
             self._check_record(name, output)
         elif type(output) is MemberForgotten:
@@ -128,20 +132,26 @@ class Invariants:
         """
         outputs, self._outputs = self._outputs, 0
         if outputs > OUTPUTS_MAX + len(self._names):
-            raise InvariantBroken("bounded", f"{name} produced {outputs} outputs for one input")
+            raise InvariantBroken(
+                "bounded", f"{name} produced too many outputs for one input: {outputs}"
+            )
         due = machine.next_timeout()
         if due is not None and due < now:
-            raise InvariantBroken("busy", f"at {now} the deadline of {name} is {due}")
+            raise InvariantBroken(
+                "busy", f"{name}'s next timeout {due} is in the past at time {now}"
+            )
         view = self._view(machine)
         own = view.incarnation
         if own < self._own.get(name, 0):
-            raise InvariantBroken("incarnation", f"{name} went back to its own incarnation {own}")
+            raise InvariantBroken(
+                "incarnation", f"{name}'s own incarnation decreased from {self._own[name]} to {own}"
+            )
         self._own[name] = own
         self._steps += 1
         if self._every and self._steps % self._every == 0:
             machine.check_invariants()
             if len(view.members) > len(self._names):
-                raise InvariantBroken("bounded", f"{name} knows more members than ever existed")
+                raise InvariantBroken("bounded", f"{name} lists more members than ever existed")
 
     def finish(self) -> None:
         """Run a final mutation check on all monitored outputs and records.
@@ -158,16 +168,22 @@ class Invariants:
         incarnation, state = records.get(node.name, (-1, DEAD))
         if node.incarnation < incarnation:
             raise InvariantBroken(
-                "incarnation", f"{name} went back from {incarnation} in {describe(event)}"
+                "incarnation",
+                f"{name} reported {describe(event)} after the higher incarnation {incarnation}",
             )
         back = type(event) is MemberJoined and state in (DEAD, LEFT)
         if (back or _MUST_BE_NEWER[type(event)]) and node.incarnation == incarnation:
-            raise InvariantBroken("resurrection", f"unexpected {describe(event)} at {name}")
+            raise InvariantBroken(
+                "resurrection",
+                f"{name} reported {describe(event)}, but the incarnation did not increase",
+            )
         records[node.name] = (node.incarnation, node.state)
 
     def _check_watched(self, thing: Any, before: object) -> None:
         if (after := _print_of(thing)) != before:
-            raise InvariantBroken("mutation", f"{before} became {after}")
+            raise InvariantBroken(
+                "mutation", f"an output or a record was mutated: {before} became {after}"
+            )
 
 
 def _print_of(thing: Any) -> object:

@@ -23,7 +23,9 @@ def nearest(word: str, words: Iterable[str]) -> str:
     """Return the suffix for an error about an unknown word, suggesting the closest of `words`."""
     known = [each for each in words if not each.startswith("_")]
     found = get_close_matches(word, known, 1, 0.5)
-    return f"; did you mean {found[0]!r}?" if found else f"; there are {', '.join(known) or 'none'}"
+    return (
+        f"; did you mean {found[0]!r}?" if found else f"; valid names: {', '.join(known) or 'none'}"
+    )
 
 
 def check_span(seconds: tuple[float, float], name: str) -> None:
@@ -61,7 +63,7 @@ class Network:
 
     def __init__(self, seed: int, *, latency: tuple[float, float], buffer: int) -> None:
         if seed is None:
-            raise TypeError("seed must be a number: without one no run can be repeated")
+            raise TypeError("seed must be a number, so that the run can be repeated")
         check_span(latency, "latency")
         self.rng = Random(seed)
         self._random = self.rng.random
@@ -115,7 +117,7 @@ class Network:
             if name not in self._entered:
                 raise ValueError(f"no node is named {name!r}{nearest(name, self._entered)}")
             if running and name not in self.machines:
-                raise ValueError(f"{name} is not running: it crashed; restart it first")
+                raise ValueError(f"{name} has crashed: call `restart` first")
 
     def expect_input(self, name: str, machine: Any, method: str) -> None:
         """Check that `machine`, which runs as `name`, has an input method called `method`.
@@ -127,8 +129,8 @@ class Network:
             return
         kind, hint = type(machine).__name__, nearest(method, dir(machine))
         if hasattr(machine, method):
-            hint = f"; it is an attribute: read `machine({name!r}).{method}`"
-        raise AttributeError(f"{name}, a {kind}, has no input {method!r}{hint}")
+            hint = f"; {method!r} is an attribute: read `machine({name!r}).{method}`"
+        raise AttributeError(f"{name} (a {kind}) has no input method {method!r}{hint}")
 
     def conditions(
         self,

@@ -35,7 +35,7 @@ def check_claims(data: bytes) -> None:
     >>> check_claims(bytes.fromhex("dc 0002 01 02"))
     >>> check_claims(bytes.fromhex("dc 1000 01 02"))
     Traceback (most recent call last):
-    ValueError: an array claims more elements than there are
+    ValueError: a msgpack array declares more elements than the data contains
     """
     if _ARRAY16 not in data and _ARRAY32 not in data:
         return
@@ -44,4 +44,4 @@ def check_claims(data: bytes) -> None:
     try:
         unpacker.skip()
     except msgpack.OutOfData:
-        raise ValueError("an array claims more elements than there are") from None
+        raise ValueError("a msgpack array declares more elements than the data contains") from None

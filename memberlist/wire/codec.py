@@ -113,7 +113,7 @@ def decode_gossip(data: bytes) -> Node | Suspect | Dead:
     if found is None:
         decode = _GOSSIP_DECODERS.get(data[0]) if data else None
         if decode is None:
-            raise DecodeError("unknown-type", "not a gossip message")
+            raise DecodeError("unknown-type", "the message is not a gossip message")
         found = decode(decode_fields(data[1:]))
         if type(found) is Node:
             # Reuse the received bytes for forwarding if they equal the canonical encoding.
@@ -217,10 +217,12 @@ def _shared(versions: bytes) -> bytes:
 def _any_member(fields: Fields, name_key: bytes, state: NodeState) -> Node:
     name = take_raw(fields, name_key)
     if not 0 < len(name) <= NAME_SIZE_MAX:
-        raise DecodeError("bad-name", f"a name of {len(name)} bytes")
+        raise DecodeError(
+            "bad-name", f"a member name must have 1 to {NAME_SIZE_MAX} bytes, not {len(name)}"
+        )
     versions = take_raw(fields, b"Vsn")
     if 0 < len(versions) < VERSIONS_SIZE:
-        raise DecodeError("bad-versions", f"{len(versions)} bytes instead of six")
+        raise DecodeError("bad-versions", f"the Vsn field must have 6 bytes, not {len(versions)}")
     text = name.decode("utf-8", "surrogateescape")
     return Node(
         text,
@@ -255,9 +257,11 @@ def _dead_of(fields: Fields) -> Dead:
 def _accusation_of(fields: Fields) -> tuple[int, str, str]:
     node, sender = take_raw(fields, b"Node"), take_raw(fields, b"From")
     if not 0 < len(node) <= NAME_SIZE_MAX:
-        raise DecodeError("bad-name", f"a name of {len(node)} bytes")
+        raise DecodeError(
+            "bad-name", f"a member name must have 1 to {NAME_SIZE_MAX} bytes, not {len(node)}"
+        )
     if len(sender) > NAME_SIZE_MAX:  # The name is stored while a suspicion runs.
-        raise DecodeError("bad-name", f"a sender's name of {len(sender)} bytes")
+        raise DecodeError("bad-name", f"the sender's name is too long ({len(sender)} bytes)")
     return (
         take_uint(fields, b"Incarnation", U32_MAX),
         node.decode("utf-8", "surrogateescape"),
@@ -296,7 +300,7 @@ def _versions(node: Node) -> bytes:
     if len(versions) == VERSIONS_SIZE:
         return b"\xa6" + versions
     if versions:
-        raise ValueError(f"versions must be six bytes, or empty, not {len(versions)}")
+        raise ValueError(f"versions must have 6 bytes or be empty, but has {len(versions)} bytes")
     return NIL
 
 
@@ -442,7 +446,7 @@ def _state_of(fields: Fields) -> Node:
     if type(number) is not int or not 0 <= number < len(_STATES):
         # Do not use `repr`, because a decodable value may be nested too deeply for `repr`.
         state = number if type(number) is int else f"of type {type(number).__name__}"
-        raise DecodeError("bad-state", f"there is no state {state}")
+        raise DecodeError("bad-state", f"unknown member state {state}")
     return node_from_fields(fields, b"Name", _STATES[number])
 
 
@@ -672,7 +676,7 @@ def decode_compressed(data: bytes, limit: int) -> bytes:
     fields = decode_fields(data[1:])
     algorithm = take_uint(fields, b"Algo", 255)
     if algorithm:
-        raise DecodeError("bad-compression", f"there is no algorithm {algorithm}")
+        raise DecodeError("bad-compression", f"unknown compression algorithm {algorithm}")
     return decompress(take_raw(fields, b"Buf"), limit)
 
 

@@ -73,7 +73,7 @@ def encode_uint(value: int) -> bytes:
     if U16_MAX < value <= U32_MAX:  # the usual range of sequence numbers
         return _U32(0xCE, value)
     if value < 0 or value >> 64:
-        raise ValueError(f"{value} is not within 0 to 2**64 - 1")
+        raise ValueError(f"an unsigned integer must be from 0 to 2**64 - 1, not {value}")
     if value <= U16_MAX:
         return _U8(0xCC, value) if value < 256 else _U16(0xCD, value)
     return _U64(0xCF, value)
@@ -95,14 +95,18 @@ def decode_fields(data: bytes, *, exact: bool = False) -> Fields:
         DecodeError: `too-large`, or `malformed`.
     """
     if len(data) > MESSAGE_SIZE_MAX:
-        raise DecodeError("too-large", f"a message of {len(data)} bytes")
+        raise DecodeError(
+            "too-large", f"the message has {len(data)} bytes; the limit is {MESSAGE_SIZE_MAX}"
+        )
     try:
         if len(data) > _UNCHECKED_SIZE_MAX:
             check_claims(data)
         value = msgpack.unpackb(data, raw=True)
     except msgpack.ExtraData as extra:
         if exact:
-            raise DecodeError("malformed", "bytes behind the fields") from None
+            raise DecodeError(
+                "malformed", "the message has trailing bytes after its fields"
+            ) from None
         value = extra.unpacked
     except (ValueError, TypeError) as error:
         raise DecodeError("malformed", str(error)) from None
@@ -110,7 +114,7 @@ def decode_fields(data: bytes, *, exact: bool = False) -> Fields:
         return value
     if value is None:
         return {}
-    raise DecodeError("malformed", f"a {type(value).__name__} instead of fields")
+    raise DecodeError("malformed", f"the message body must be a map, not {type(value).__name__}")
 
 
 def take_uint(fields: Fields, key: bytes, maximum: int) -> int:
@@ -124,7 +128,9 @@ def take_uint(fields: Fields, key: bytes, maximum: int) -> int:
         return value
     if value is None:
         return 0
-    raise DecodeError("bad-field", f"{key.decode()} is not within 0 to {maximum}")
+    raise DecodeError(
+        "bad-field", f"the field {key.decode()} must be an integer from 0 to {maximum}"
+    )
 
 
 def take_raw(fields: Fields, key: bytes) -> bytes:
@@ -140,7 +146,7 @@ def take_raw(fields: Fields, key: bytes) -> bytes:
         return b""
     if type(value) is list and all(type(item) is int and 0 <= item < 256 for item in value):
         return bytes(value)
-    raise DecodeError("bad-field", f"{key.decode()} is not bytes")
+    raise DecodeError("bad-field", f"the field {key.decode()} must be a byte string")
 
 
 def take_text(fields: Fields, key: bytes) -> str:
@@ -161,7 +167,7 @@ def take_bool(fields: Fields, key: bytes) -> bool:
     value = fields.get(key)
     if value is None or type(value) is bool:
         return bool(value)
-    raise DecodeError("bad-field", f"{key.decode()} is not a bool")
+    raise DecodeError("bad-field", f"the field {key.decode()} must be a bool")
 
 
 # Each first byte of a msgpack value maps to a tuple (length size, content size, nested values). The
@@ -233,7 +239,7 @@ class Extent:
             length_size, size, values = _HEADS[buffer[at]]
             if length_size:
                 if length_size < 0:
-                    raise DecodeError("malformed", "a byte that is not msgpack")
+                    raise DecodeError("malformed", "the data contains an invalid msgpack type byte")
                 if at + length_size >= available:
                     break
                 length = int.from_bytes(buffer[at + 1 : at + 1 + length_size], "big")
@@ -244,7 +250,9 @@ class Extent:
             end = at + 1 + length_size + size
             missing += values - 1
             if end + missing > limit:
-                raise DecodeError("too-large", f"a value of more than {limit} bytes")
+                raise DecodeError(
+                    "too-large", f"a msgpack value exceeds the limit of {limit} bytes"
+                )
             if end > available:
                 missing += 1 - values
                 break

@@ -73,13 +73,18 @@ def decode_envelope(message: bytes) -> tuple[int, str, bytes]:
         DecodeError: `truncated`, `unknown-type` or `bad-name`.
     """
     if len(message) < _HEADER.size:
-        raise DecodeError("truncated", f"a message of {len(message)} bytes")
+        raise DecodeError(
+            "truncated", f"the message is shorter than its header ({len(message)} bytes)"
+        )
     kind, size = _HEADER.unpack_from(message)
     if kind not in (PACKET, REQUEST, RESPONSE):
-        raise DecodeError("unknown-type", str(kind))
+        raise DecodeError("unknown-type", f"unknown message type {kind}")
     end = _HEADER.size + size
     if not 0 < size <= NAME_SIZE_MAX or end > len(message):
-        raise DecodeError("bad-name", f"a sender's name of {size} bytes")
+        raise DecodeError(
+            "bad-name",
+            f"the sender's name is empty, too long or truncated (declared size: {size} bytes)",
+        )
     try:
         return kind, message[_HEADER.size : end].decode(), message[end:]
     except UnicodeDecodeError:
@@ -93,8 +98,11 @@ def decode_chunk(body: bytes) -> Chunk:
         DecodeError: `truncated` or `bad-field`.
     """
     if len(body) < _CHUNK_HEADER.size:
-        raise DecodeError("truncated", f"a chunk of {len(body)} bytes")
+        raise DecodeError("truncated", f"the chunk is shorter than its header ({len(body)} bytes)")
     exchange, attempt, index, count = _CHUNK_HEADER.unpack_from(body)
     if index >= count or attempt >= ATTEMPTS_MAX:
-        raise DecodeError("bad-field", f"chunk {index} of {count}, attempt {attempt}")
+        raise DecodeError(
+            "bad-field",
+            f"the chunk's index ({index} of {count}) or attempt number ({attempt}) is out of range",
+        )
     return Chunk(exchange, attempt, index, count, body[_CHUNK_HEADER.size :])

@@ -111,7 +111,7 @@ def decompress(data: bytes, limit: int) -> bytes:  # noqa: C901 - a call per cod
             bits |= int.from_bytes(chunk, "little") << count
             count += len(chunk) << 3
             if count < width:
-                raise DecodeError("truncated", "compressed data without an end")
+                raise DecodeError("truncated", "the LZW data has no end code")
         code = bits & mask
         bits >>= width
         count -= width
@@ -124,12 +124,14 @@ def decompress(data: bytes, limit: int) -> bytes:  # noqa: C901 - a call per cod
             if code == END:
                 return b"".join(out)
             if code != high or not last:
-                raise DecodeError("bad-compression", f"code {code} is not defined")
+                raise DecodeError("bad-compression", f"the LZW data uses the undefined code {code}")
             text = last + last[:1]  # a code used just as it is being defined
         emit(text)
         size += len(text)
         if size > limit:
-            raise DecodeError("too-large", f"more than {limit} bytes decompressed")
+            raise DecodeError(
+                "too-large", f"the decompressed data exceeds the limit of {limit} bytes"
+            )
         if last:
             define(last + text[:1])
             known += 1

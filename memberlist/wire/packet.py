@@ -122,7 +122,7 @@ class PacketCodec:
             ValueError: The label is too long, or there is no such encryption version.
         """
         if encryption_version not in ENCRYPTION_OVERHEAD:
-            raise ValueError(f"there is no encryption version {encryption_version}")
+            raise ValueError(f"encryption_version must be 0 or 1, not {encryption_version}")
         self._label = label
         self._header = label_header(label)
         self._label_check_skipped = label_check_skipped
@@ -155,7 +155,7 @@ class PacketCodec:
         message = self._decrypted(data) if self._ring else data
         if message and message[0] == _HAS_CRC and len(message) >= CRC_SIZE:
             if crc32(message[CRC_SIZE:]) != int.from_bytes(message[1:CRC_SIZE], "big"):
-                raise DecodeError("crc", "the checksum is wrong")
+                raise DecodeError("crc", "the packet's checksum does not match its contents")
             message = message[CRC_SIZE:]
         if not message:
             raise DecodeError("empty", "the packet contains no message")
@@ -198,13 +198,17 @@ class PacketCodec:
     def _without_label(self, data: bytes) -> bytes:
         if not data or data[0] != _HAS_LABEL:
             if self._header and not self._label_check_skipped:
-                raise DecodeError("label", "no label")
+                raise DecodeError("label", "the packet has no label, but this member requires one")
             return data
         label, rest = split_label(data)
         if self._label_check_skipped:
-            raise DecodeError("label", "a label, though label_check_skipped is set")
+            raise DecodeError(
+                "label", "the packet has a label, which is not allowed with label_check_skipped"
+            )
         if label != self._label:
-            raise DecodeError("label", f"another label: {label!r}")
+            raise DecodeError(
+                "label", f"the packet's label {label!r} does not match this member's label"
+            )
         return rest
 
     def _decrypted(self, data: bytes) -> bytes:
@@ -248,7 +252,9 @@ class _Unfolding:
             else:
                 self.lost += 1
         if len(parts) > self._parts_max:
-            raise DecodeError("too-many-parts", f"more than {self._parts_max} messages")
+            raise DecodeError(
+                "too-many-parts", f"the packet contains more than {self._parts_max} messages"
+            )
 
 
 def label_header(label: bytes) -> bytes:
@@ -261,7 +267,7 @@ def label_header(label: bytes) -> bytes:
     'f403646331'
     """
     if len(label) > LABEL_SIZE_MAX:
-        raise ValueError(f"a label of {len(label)} bytes exceeds {LABEL_SIZE_MAX}")
+        raise ValueError(f"a label must have at most {LABEL_SIZE_MAX} bytes, not {len(label)}")
     return bytes([_HAS_LABEL, len(label)]) + label if label else b""
 
 
@@ -274,9 +280,9 @@ def split_label(data: bytes) -> tuple[bytes, bytes]:
     if not data or data[0] != _HAS_LABEL:
         return b"", data
     if len(data) < 2 or len(data) < 2 + data[1]:
-        raise DecodeError("label", "the label is cut off")
+        raise DecodeError("label", "the label header is truncated")
     if not data[1]:
-        raise DecodeError("label", "an empty label")
+        raise DecodeError("label", "the label header contains an empty label")
     end = 2 + data[1]
     return data[2:end], data[end:]
 
@@ -289,11 +295,13 @@ def encode_compound(parts: Sequence[bytes]) -> bytes:
     """
     count = len(parts)
     if count > COMPOUND_PARTS_MAX:
-        raise ValueError(f"{count} parts exceed {COMPOUND_PARTS_MAX}")
+        raise ValueError(
+            f"a compound message must have at most {COMPOUND_PARTS_MAX} parts, not {count}"
+        )
     try:
         lengths = _LENGTHS[count].pack(*map(len, parts))
     except struct.error:
-        raise ValueError("a part exceeds 65535 bytes") from None
+        raise ValueError("a part of a compound message must have at most 65535 bytes") from None
     return b"".join((_COMPOUND_HEADS[count], lengths, *parts))
 
 

@@ -85,7 +85,7 @@ class Keyring:
             ValueError: `key` is not 16, 24 or 32 bytes.
         """
         if not isinstance(key, bytes) or len(key) not in KEY_SIZES:
-            raise ValueError("a key must be 16, 24 or 32 bytes")
+            raise ValueError("an encryption key must be 16, 24 or 32 bytes")
         if self._position(key) is None:
             self.ring.append((key, _cipher(key)))
 
@@ -108,7 +108,7 @@ class Keyring:
         """
         position = self._position(key)
         if position == 0:
-            raise KeyringError("the primary key can't be removed")
+            raise KeyringError("the primary key cannot be removed")
         if position is not None:
             del self.ring[position]
 
@@ -129,11 +129,11 @@ class Keyring:
         if not self.ring:
             raise KeyringError("the keyring is empty")
         if len(nonce) != NONCE_SIZE:
-            raise ValueError(f"a nonce has {NONCE_SIZE} bytes, not {len(nonce)}")
+            raise ValueError(f"a nonce must have {NONCE_SIZE} bytes, not {len(nonce)}")
         if version == 1:
             return b"\x01" + nonce + self.ring[0][1].encrypt(nonce, plaintext, aad)
         if version != 0:
-            raise ValueError(f"there is no encryption version {version}")
+            raise ValueError(f"the encryption version must be 0 or 1, not {version}")
         padding = _BLOCK_SIZE - len(plaintext) % _BLOCK_SIZE
         padded = plaintext + bytes([padding]) * padding
         return b"\x00" + nonce + self.ring[0][1].encrypt(nonce, padded, aad)
@@ -148,9 +148,15 @@ class Keyring:
         version = data[0] if data else -1
         minimum = ENCRYPTION_OVERHEAD.get(version)
         if minimum is None:
-            raise DecodeError("decrypt", "it does not begin with encryption version 0 or 1")
+            raise DecodeError(
+                "decrypt",
+                "the message does not begin with encryption version 0 or 1; the sender may not "
+                "be using encryption",
+            )
         if len(data) < minimum:
-            raise DecodeError("decrypt", f"{len(data)} bytes are too few")
+            raise DecodeError(
+                "decrypt", f"the encrypted message has {len(data)} bytes; the minimum is {minimum}"
+            )
         nonce = data[1:13]
         ciphertext = data[13:]
         for _, cipher in self.ring:
@@ -197,5 +203,5 @@ def _without_padding(plaintext: bytes) -> bytes:
     """
     padding = plaintext[-1]
     if padding > len(plaintext):
-        raise DecodeError("decrypt", "more padding than plaintext")
+        raise DecodeError("decrypt", "the padding is longer than the decrypted message")
     return plaintext[: len(plaintext) - padding]

@@ -201,7 +201,9 @@ class StreamDecoder:
         while self._step():
             pass
         if self._whole and self._message is None:
-            raise DecodeError("truncated", "a frame ends before its message")
+            raise DecodeError(
+                "truncated", "an encrypted or compressed frame contains an incomplete message"
+            )
 
     # Each step removes its part from the buffer and sets the next step. It returns False if it
     # needs more bytes, or if the message is complete.
@@ -213,13 +215,15 @@ class StreamDecoder:
         self._step = self._read_layer
         if buffer[0] != _HAS_LABEL:
             if self._label and not self._label_check_skipped:
-                raise DecodeError("label", "no label")
+                raise DecodeError("label", "the stream has no label, but this member requires one")
             return True
         if self._label_check_skipped:
-            raise DecodeError("label", "a label, though label_check_skipped is set")
+            raise DecodeError(
+                "label", "the stream has a label, which is not allowed with label_check_skipped"
+            )
         header = label_header(self._label)
         if not header.startswith(buffer[: len(header)]) or not header:
-            raise DecodeError("label", "another label")
+            raise DecodeError("label", "the stream's label does not match this member's label")
         if len(buffer) < len(header):
             self._step = self._read_label
             return False
@@ -233,11 +237,15 @@ class StreamDecoder:
             return False
         if buffer[0] != _ENCRYPT:
             if self._keyring and self._verify_incoming:
-                raise DecodeError("plaintext", "the stream is not encrypted but must be")
+                raise DecodeError(
+                    "plaintext", "the stream is not encrypted, but this member requires encryption"
+                )
             self._step = self._read_kind
             return True
         if not self._keyring:
-            raise DecodeError("encrypted", "the stream is encrypted and we have no key")
+            raise DecodeError(
+                "encrypted", "the stream is encrypted, but this member has no encryption key"
+            )
         if len(buffer) < _FRAME_HEADER_SIZE:
             return False
         self._size = int.from_bytes(buffer[1:_FRAME_HEADER_SIZE], "big")
@@ -270,7 +278,7 @@ class StreamDecoder:
         elif kind in (_PUSH_PULL, _USER):
             self._step = self._read_header
         else:
-            raise DecodeError("unknown-type", f"a stream does not carry type {kind}")
+            raise DecodeError("unknown-type", f"message type {kind} is not valid on a stream")
         del buffer[:1]
         self._extent.reset(limit)
         return True
@@ -304,9 +312,13 @@ class StreamDecoder:
         self._join = take_bool(fields, b"Join")
         self._nodes_missing = take_uint(fields, b"Nodes", INT_MAX)
         if self._nodes_missing > limits.nodes:
-            raise DecodeError("too-large", f"{self._nodes_missing} members")
+            raise DecodeError(
+                "too-large",
+                f"the push/pull message declares {self._nodes_missing} members; the limit is "
+                f"{limits.nodes}",
+            )
         self._size = take_uint(fields, b"UserStateLen", INT_MAX)
-        _check("a user state", self._size, limits.user_state_size)
+        _check("the user state", self._size, limits.user_state_size)
         self._extent.reset(NODE_STATE_SIZE_MAX)
         self._step = self._read_nodes
         return True
@@ -393,7 +405,11 @@ class StreamDecoder:
         self.refused += 1
         self.refusal = error.reason
         if self.refused > REFUSED_MAX:
-            raise DecodeError("too-many-refused", f"the last as {error}")
+            raise DecodeError(
+                "too-many-refused",
+                f"the push/pull message has more than {REFUSED_MAX} invalid member records; the "
+                f"last error was {error}",
+            )
 
     def _take_value(self) -> bytes:
         """Remove and return the next msgpack value's bytes, or `b""` if the value is incomplete."""
@@ -411,7 +427,11 @@ class StreamDecoder:
     def _spend(self, size: int) -> None:
         self._budget -= size
         if self._budget < 0:
-            raise DecodeError("too-large", f"more than {self._limits.decompressed_size} bytes")
+            raise DecodeError(
+                "too-large",
+                "the stream's decompressed data exceeds the limit of "
+                f"{self._limits.decompressed_size} bytes",
+            )
 
     def _finish(self, message: StreamMessage) -> bool:
         self._message = message
@@ -425,7 +445,7 @@ class StreamDecoder:
 
 def _check(what: str, size: int, limit: int) -> None:
     if size > limit:
-        raise DecodeError("too-large", f"{what} of {size} bytes, above {limit}")
+        raise DecodeError("too-large", f"{what} has {size} bytes; the limit is {limit}")
 
 
 def encode_push_pull(join: bool, nodes: Iterable[Node], user_state: bytes) -> bytes:

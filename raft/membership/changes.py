@@ -37,10 +37,10 @@ def check_id(server: str) -> str:
         ValueError: `server` is empty, longer than `ID_BYTES_MAX` as UTF-8, or not valid Unicode.
     """
     if not isinstance(server, str):
-        raise TypeError(f"an id must be text, such as 'n1', not {type(server).__name__}")
+        raise TypeError(f"a server ID must be a string, such as 'n1', not {type(server).__name__}")
     size = len(server.encode())  # A lone surrogate raises a `ValueError` too.
     if not 0 < size <= ID_BYTES_MAX:
-        raise ValueError(f"an id must have 1 to {ID_BYTES_MAX} bytes, not {size}")
+        raise ValueError(f"a server ID must have 1 to {ID_BYTES_MAX} bytes, not {size}")
     return server
 
 
@@ -141,11 +141,15 @@ def _check_changes(changes: Iterable[SingleChange]) -> tuple[SingleChange, ...]:
     """Validate the number and types of single changes, and return them as a tuple."""
     checked = tuple(changes)
     if len(checked) > MEMBERS_MAX:
-        raise ValueError(f"{len(checked)} single changes exceed the limit of {MEMBERS_MAX}")
+        raise ValueError(
+            f"a membership change must have at most {MEMBERS_MAX} single changes, not "
+            f"{len(checked)}"
+        )
     for change in checked:
         if not isinstance(change, SingleChange):
             raise TypeError(
-                f"a single change must be one such as AddVoter('n4'), not {type(change).__name__}"
+                "each element of a membership change must be a single change, such as "
+                f"AddVoter('n4'), not {type(change).__name__}"
             )
     return checked
 

@@ -73,15 +73,15 @@ def _sorted_ids(servers: Iterable[str]) -> tuple[str, ...]:
     """Validate IDs and return them sorted."""
     if isinstance(servers, str) or not isinstance(servers, Iterable):
         raise TypeError(
-            "voters, learners and witnesses are lists of ids, such as ['n1', 'n2'], not"
-            f" {type(servers).__name__}"
+            "voters, learners and witnesses must be lists of server IDs, such as ['n1', 'n2'], "
+            f"not {type(servers).__name__}"
         )
     ids = tuple(sorted(check_id(server) for server in servers))
     if len(ids) > MEMBERS_MAX:
-        raise ValueError(f"{len(ids)} servers exceed the limit of {MEMBERS_MAX}")
+        raise ValueError(f"a configuration lists {len(ids)} servers; the limit is {MEMBERS_MAX}")
     if len(set(ids)) < len(ids):
         twice = next(id_ for id_, following in pairwise(ids) if id_ == following)
-        raise ValueError(f"the id {twice!r} is listed twice")
+        raise ValueError(f"the server ID {twice!r} is listed twice")
     return ids
 
 
@@ -166,15 +166,17 @@ class Configuration:
     def __attrs_post_init__(self) -> None:
         voters, outgoing = set(self.voters), set(self.voters_outgoing)
         if not voters and (outgoing or self.learners):
-            raise ValueError("a configuration with members needs voters")
+            raise ValueError(
+                "a configuration with learners or outgoing voters must have at least one voter"
+            )
         if not outgoing.issuperset(self.learners_next):
             raise ValueError("learners_next may only contain outgoing voters")
         if not voters.isdisjoint(self.learners_next):
             raise ValueError("learners_next may not contain new voters")
         if not (voters | outgoing).isdisjoint(self.learners):
-            raise ValueError("a learner cannot be a voter")
+            raise ValueError("a server cannot be both a learner and a voter")
         if not (voters | outgoing).issuperset(self.witnesses):
-            raise ValueError("a witness must be a voter")
+            raise ValueError("every witness must also be listed as a voter")
         if not set(self.witnesses).isdisjoint(self.learners_next):
             raise ValueError("a witness cannot become a learner")
         if self.auto_leave and not outgoing:
@@ -360,9 +362,9 @@ class Configuration:
             details = dict(zip(_DETAILS, elements[_VOTE_FIELDS:], strict=False))
             configuration = cls(*elements[:_VOTE_FIELDS], **details)
         except (ValueError, TypeError):
-            raise ValueError("not an encoded configuration: invalid members") from None
+            raise ValueError("the encoded configuration has invalid members") from None
         if configuration.encode() != data:
-            raise ValueError("not an encoded configuration: not in canonical form")
+            raise ValueError("the encoded configuration is not in canonical form")
         return configuration
 
 
@@ -373,7 +375,7 @@ def _unpack_elements(data: bytes) -> Sequence[Any]:
         ValueError: `data` is too large, malformed, or of an unsupported version.
     """
     if len(data) > _ENCODED_BYTES_MAX:
-        raise ValueError(f"not an encoded configuration: more than {_ENCODED_BYTES_MAX} bytes")
+        raise ValueError(f"the encoded configuration has more than {_ENCODED_BYTES_MAX} bytes")
     try:
         # Msgpack allocates memory for every element that a header declares, at each nesting level.
         # `skip` allocates none, and fails unless all declared elements are present.
@@ -384,13 +386,13 @@ def _unpack_elements(data: bytes) -> Sequence[Any]:
             data, use_list=False, max_array_len=MEMBERS_MAX, max_map_len=3 * MEMBERS_MAX
         )
     except (ValueError, TypeError, msgpack.OutOfData):
-        raise ValueError("not an encoded configuration: not a single msgpack value") from None
+        raise ValueError("the encoded configuration is not a single msgpack value") from None
     if type(elements) is not tuple or not elements:
-        raise ValueError("not an encoded configuration: not an array")
+        raise ValueError("the encoded configuration is not a non-empty array")
     if elements[0] not in (1, ENCODING_VERSION):
         version = elements[0] if type(elements[0]) is int else type(elements[0]).__name__
         raise ValueError(
-            f"not an encoded configuration of version 1 or {ENCODING_VERSION}, but of {version}"
+            f"the encoded configuration has version {version}, expected 1 or {ENCODING_VERSION}"
         )
     return elements[1:]
 

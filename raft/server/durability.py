@@ -230,8 +230,8 @@ class Durability:
         """
         if type(seq) is not int or not 0 < seq <= self._seq:
             raise UnknownSequence(
-                f"seq must belong to a Persist that `poll` returned: {self._seq} at most, not"
-                f" {seq!r}"
+                f"seq must belong to a Persist that `poll` returned (at most {self._seq}), not "
+                f"{seq!r}"
             )
         if now != self._core.now:
             self._core.clock(now)

@@ -221,7 +221,10 @@ class Elections:
         if core.role is LEADER:
             return "this server is already the leader"
         if not self.may_take_over():
-            return "this server is not a voter that can be leader, or a change is not yet in force"
+            return (
+                "this server is not a voter that is eligible to be leader, or has not yet "
+                "applied a committed configuration change"
+            )
         if core.config.lease_reads and (self._hears_leader(now) or now < self._patient_until):
             return "this server is in contact with a leader that may hold a lease"
         return ""

@@ -290,7 +290,7 @@ class Leader:
         """
         core = self._core
         if to == core.id:
-            raise TransferRefused("the target is already the leader")
+            raise TransferRefused("the transfer target is already the leader")
         if not core.configuration.is_electable(to):
             raise TransferRefused(f"{to} is not a voter that is eligible to be leader")
         core.clock(now)

@@ -38,7 +38,10 @@ def restore(core: Core, stored: Stored) -> LogRegression | None:
     core.snapshot, core.streaming = snapshot, stored.streaming
     _restore_log(core, stored.entries, snapshot)
     if core.log.last_term > core.term:
-        raise StoredInvalid(f"an entry of term {core.log.last_term} in term {core.term}")
+        raise StoredInvalid(
+            f"the stored log has an entry of term {core.log.last_term}, which is later than the "
+            f"stored current term {core.term}"
+        )
     covered = snapshot.index if snapshot is not None else 0
     last = core.log.last_index
     core.applied = min(max(stored.applied, covered), last)
@@ -64,9 +67,11 @@ def _committed_cluster_id(core: Core) -> str:
 def _check_hard_state(state: HardState) -> None:
     """Raise `StoredInvalid` for a negative term or commit index, or for a vote in term 0."""
     if min(state.term, state.commit) < 0:
-        raise StoredInvalid(f"term {state.term} and commit index {state.commit} must be at least 0")
+        raise StoredInvalid(
+            f"the stored term {state.term} and commit index {state.commit} must be at least 0"
+        )
     if state.term == 0 and state.voted_for is not None:
-        raise StoredInvalid("a vote in term 0: the first term is 1")
+        raise StoredInvalid("the stored state has a vote in term 0, but the first term is 1")
 
 
 def _check_terms(entries: Entries) -> None:
@@ -75,22 +80,30 @@ def _check_terms(entries: Entries) -> None:
     if not entries.payloads:
         return
     if not runs or runs[0][0] != entries.first_index or runs[-1][0] > entries.last_index:
-        raise StoredInvalid("the term runs do not match the entries")
+        raise StoredInvalid("the terms of the stored entries do not match their index range")
     if runs[0][1] < 1:
-        raise StoredInvalid(f"an entry of term {runs[0][1]}: the first term is 1")
+        raise StoredInvalid(
+            f"the stored log has an entry of term {runs[0][1]}, but the first term is 1"
+        )
     for (index, term), (next_index, next_term) in pairwise(runs):
         if next_term <= term or next_index <= index:
-            raise StoredInvalid(f"the term falls from {term} to {next_term} at index {next_index}")
+            raise StoredInvalid(
+                f"the stored log's terms are out of order: term {next_term} at index {next_index} "
+                f"follows term {term}"
+            )
 
 
 def _check_snapshot(snapshot: Snapshot, term: int) -> None:
     """Raise `StoredInvalid` if the snapshot's term or configuration index is out of range."""
     if not 1 <= snapshot.term <= term:
-        raise StoredInvalid(f"a snapshot of term {snapshot.term} in term {term}")
+        raise StoredInvalid(
+            f"the stored snapshot's term {snapshot.term} is not between 1 and the stored current "
+            f"term {term}"
+        )
     if not 0 <= snapshot.configuration_index <= snapshot.index:
         raise StoredInvalid(
-            f"a snapshot of index {snapshot.index} with the configuration of index"
-            f" {snapshot.configuration_index}"
+            f"the stored snapshot's configuration index {snapshot.configuration_index} is not "
+            f"between 0 and the snapshot's index {snapshot.index}"
         )
 
 
@@ -99,7 +112,9 @@ def _restore_log(core: Core, entries: Entries, snapshot: Snapshot | None) -> Non
     covered, term = (snapshot.index, snapshot.term) if snapshot is not None else (0, 0)
     first, last = entries.first_index, entries.last_index
     if entries and first > covered + 1:
-        raise StoredInvalid(f"the first entry has index {first}, but {covered + 1} is missing")
+        raise StoredInvalid(
+            f"the stored log begins at index {first}, so entry {covered + 1} is missing"
+        )
     if first <= covered <= last and entries.term_at(covered) == term:
         # The term before the first entry is unknown, so the first entry serves as the base.
         covered, term = first, entries.term_at(first)
@@ -111,5 +126,8 @@ def _restore_log(core: Core, entries: Entries, snapshot: Snapshot | None) -> Non
     if next_term >= term:
         core.log.extend(following)
     elif first > covered:
-        raise StoredInvalid(f"the term falls from {term} to {next_term} at index {first}")
+        raise StoredInvalid(
+            f"the stored log begins at index {first} with term {next_term}, which is earlier than "
+            f"the snapshot's term {term}"
+        )
     # Otherwise a leader's snapshot replaced the log, and the old entries after it are invalid too.

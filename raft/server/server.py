@@ -377,7 +377,9 @@ class Server:
         """End the leadership, and record its proposals that have no outcome yet."""
         leader = self.leader
         assert leader is not None
-        assert not self.core.quiescent, "whatever ends a leadership has woken the group before"
+        assert not self.core.quiescent, (
+            "a quiescent group must be woken before its leader steps down"
+        )
         self._proposals.add(self.core.term, leader.first_index + 1)
         leader.replication.stop()
         self.leader = self.forwarding.leader = self.reads.leader = None
@@ -477,7 +479,7 @@ class Server:
             self.leader.wake()
             return
         core.leader_heard_at = core.now
-        assert core.leader is not None, "a follower sleeps only if its leader told it to"
+        assert core.leader is not None, "a follower may be quiescent only at its leader's request"
         self._following.respond(core.leader, 0)
 
 

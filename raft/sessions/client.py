@@ -19,7 +19,7 @@ class SessionFull(RaftError):
     """
 
     def __init__(self, oldest: int) -> None:
-        super().__init__(f"command {oldest} is still in flight")
+        super().__init__(f"too many commands are outstanding: command {oldest} is still in flight")
         self.oldest = oldest
 
 
@@ -98,7 +98,7 @@ class Session:
             ValueError: This session has not issued the serial.
         """
         if not 1 <= serial < self._next:
-            raise ValueError(f"session {self.id} has not issued the serial {serial}")
+            raise ValueError(f"session {self.id} has not issued the serial number {serial}")
         self._outstanding.pop(serial, None)
 
     @property

@@ -86,7 +86,9 @@ class Sessions:
         retained_bytes_max: int = RETAINED_BYTES_MAX,
     ) -> None:
         if min(sessions_max, outstanding_max, retained_bytes_max) < 1:
-            raise ValueError("limits must be at least 1")
+            raise ValueError(
+                "sessions_max, outstanding_max and retained_bytes_max must be at least 1"
+            )
         self._sessions_max = sessions_max
         self._outstanding_max = outstanding_max
         self._retained_bytes_max = retained_bytes_max
@@ -142,7 +144,7 @@ class Sessions:
         """
         self._check_idle()
         if index < 1 or index in self._records:
-            raise ValueError(f"entry {index} was already applied")
+            raise ValueError(f"entry {index} was already applied, or its index is below 1")
         try:
             request = decode_request(data)
         except ValueError as error:
@@ -178,7 +180,7 @@ class Sessions:
         """
         execute = self._executing
         if execute is None:
-            raise ValueError("there is no command to execute")
+            raise ValueError("`executed` was called, but no command is waiting to be executed")
         if len(response) > self._retained_bytes_max:
             raise ValueError(f"response must have at most {self._retained_bytes_max} bytes")
         self._executing = None
@@ -226,9 +228,9 @@ class Sessions:
             known = msgpack.unpackb(table.export(), use_list=False)
             is_canonical = known == elements[: len(known)] and msgpack.packb(elements) == data
         except (ValueError, TypeError) as error:
-            raise ValueError(f"not a table of sessions: {error}") from None
+            raise ValueError(f"the exported session table is invalid: {error}") from None
         if not is_canonical:
-            raise ValueError("not a table of sessions: not in the form that `export` writes")
+            raise ValueError("the exported session table is not in the form that `export` writes")
         return table
 
     # --- internals
@@ -238,11 +240,13 @@ class Sessions:
         """Build a table from unpacked msgpack elements."""
         version, sessions_max, outstanding_max, retained_bytes_max, *columns = elements
         if version != _VERSION:
-            raise ValueError(f"of version {describe_number(version)}, not {_VERSION}")
+            raise ValueError(
+                f"the format version is {describe_number(version)}, expected {_VERSION}"
+            )
         if any(
             type(limit) is not int for limit in (sessions_max, outstanding_max, retained_bytes_max)
         ):
-            raise ValueError("its limits must be integers")
+            raise ValueError("the limits must be integers")
         table = cls(
             sessions_max=sessions_max,
             outstanding_max=outstanding_max,
@@ -258,7 +262,9 @@ class Sessions:
             unpack_numbers(ids), unpack_numbers(bounds), unpack_numbers(counts), strict=True
         ):
             if count > self._outstanding_max:
-                raise ValueError(f"{count} responses in session {session}")
+                raise ValueError(
+                    f"session {session} has {count} responses, more than outstanding_max"
+                )
             responses = dict(islice(remaining, count))
             window = range(acknowledged, acknowledged + self._outstanding_max)
             if not all(serial in window for serial in responses):
@@ -266,14 +272,15 @@ class Sessions:
             self._records[session] = _Record(acknowledged, responses)
             self._retained_bytes += sum(map(len, responses.values()))
         if self._expire():
-            raise ValueError("its contents exceed its limits")
+            raise ValueError("the sessions exceed sessions_max or retained_bytes_max")
 
     def _check_idle(self) -> None:
         """Raise if `executed` was not called for the last command."""
         if self._executing is not None:
             serial, session = self._executing.serial, self._executing.session
             raise ValueError(
-                f"command {serial} of session {session} is not executed: call `executed` first"
+                f"the result of command {serial} of session {session} has not been reported: call "
+                "`executed` first"
             )
 
     def _command(self, command: Command) -> Outcome:

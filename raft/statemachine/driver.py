@@ -63,7 +63,10 @@ def pump(
             elif handle is not None:
                 handle(output)
             elif isinstance(output, Task):
-                raise TypeError("pass `handle` to run the tasks, or use an InlineStateMachine")
+                raise TypeError(
+                    "the state machine returned a Task, but `handle` is None: pass `handle` to "
+                    "run the tasks, or use an InlineStateMachine"
+                )
         if not persists:
             return outcomes
         if storage is not None:

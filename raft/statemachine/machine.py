@@ -481,7 +481,7 @@ class ReplicatedStateMachine:
 
     def _check_backlog(self) -> None:
         if self._is_overloaded:
-            raise _too_many("too many entries wait for the application (Settings.unapplied_max)")
+            raise _too_many("too many entries are waiting to be applied (Settings.unapplied_max)")
 
     def _request_membership(self, goal: Goal, context: Any, now: float) -> int:
         self._check_accepting(len(self._membership.pending))
@@ -588,7 +588,7 @@ def _check_bytes(value: object, name: str) -> None:
 
 def _check_open(is_open: bool, task: Task) -> None:
     if not is_open:
-        raise ValueError(f"{task} is not the next unfinished task: report each once, in order")
+        raise ValueError(f"{task} is not the next unfinished task: report each task once, in order")
 
 
 def _too_many(message: str) -> ProposalDropped:

@@ -53,8 +53,8 @@ def read_header(data: SnapshotData) -> tuple[int, Sessions, int]:
     """
     if len(data) < 2 * _WORD or data[0] != VERSION:
         raise ValueError(
-            f"not a snapshot of raft.statemachine, version {VERSION}: it begins with"
-            f" {bytes(data[:_WORD])!r}"
+            f"the data is not a raft.statemachine snapshot of version {VERSION}: the data begins "
+            f"with {bytes(data[:_WORD])!r}"
         )
     offset = 2 * _WORD + int.from_bytes(data[_WORD : 2 * _WORD], "big")
     sessions = Sessions.restore(bytes(data[2 * _WORD : offset]))

@@ -30,8 +30,8 @@ class Answers:
         if answer is expected or answer == expected or _is_incomparable(answer, expected):
             return ""
         return (
-            f"entry {index} is answered {answer!r} by {name}'s application, {expected!r} by"
-            f" {other}'s: it is not deterministic, or its snapshot forgets something"
+            f"entry {index} returned {answer!r} on {name} but {expected!r} on {other}: the "
+            "application is not deterministic, or its snapshot omits some state"
         )
 
 

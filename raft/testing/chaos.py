@@ -503,9 +503,15 @@ class Chaos:
         patience = max(config.read_limit, config.forward_limit, 3 * config.election_timeout_limit)
         check_rest(cluster, patience)
         if not cluster.agreed() or not (last is None or cluster.committed(last)):
-            raise InvariantBroken("liveness", f"a proposal is stuck: {standing(cluster)}")
+            raise InvariantBroken(
+                "liveness",
+                "the servers did not converge or did not commit the final proposal after all "
+                f"faults were healed: {standing(cluster)}",
+            )
         if stuck := self._without_outcome():
-            raise InvariantBroken("liveness", f"no outcome: {stuck}")
+            raise InvariantBroken(
+                "liveness", f"these reads or forwarded proposals never completed: {stuck}"
+            )
 
     def _use_once_more(self) -> LogId | None:
         """Submit one last request; return its `LogId`, or None if a custom `use` submitted it."""

@@ -202,7 +202,7 @@ class Cluster(Network):
         """Return whether any server has committed the entry `log_id`. Requires `check=True`."""
         assert self.invariants is not None
         if not isinstance(log_id, LogId):
-            raise TypeError(f"log_id must be one of those that `propose` returned, not {log_id!r}")
+            raise TypeError(f"log_id must be a LogId that `propose` returned, not {log_id!r}")
         return self.invariants.committed.get(log_id.index) == log_id.term
 
     def agreed(self, among: Iterable[str] | None = None) -> bool:
@@ -324,7 +324,7 @@ class Cluster(Network):
         """Set the rate of a server's clock; 1.0 is the speed of simulated time."""
         self.expect(name)
         if not rate > 0:
-            raise ValueError(f"rate must be above 0, not {rate}")
+            raise ValueError(f"the clock rate must be above 0, not {rate}")
         self._clocks[name].set_rate(rate, self.now)
         if name in self.machines:
             self._arm(name, self.machines[name])
@@ -378,7 +378,9 @@ class Cluster(Network):
             self.run_until(leads, patience, every=self.config.heartbeat_interval / 10)
         leader = self.leader
         if leader is None or not leads():
-            raise InvariantBroken("liveness", f"no leader after {within} seconds")
+            raise InvariantBroken(
+                "liveness", f"{name or 'a leader'} was not elected within {within} seconds"
+            )
         return leader
 
     def _prefer(self, name: str) -> None:

@@ -142,7 +142,11 @@ class Invariants:
         """
         life = self._lives[name] = _Life(disk, applied)
         if machine.term < disk.hard_state.term:
-            raise InvariantBroken("monotonic", f"{name} forgot term {disk.hard_state.term}")
+            raise InvariantBroken(
+                "monotonic",
+                f"{name} restarted in term {machine.term}, although its disk has term "
+                f"{disk.hard_state.term}",
+            )
         for index in range(disk.first_index, disk.last_index + 1):
             term = disk.term_at(index)
             assert term is not None
@@ -177,7 +181,9 @@ class Invariants:
                 state = life.disk.hard_state
                 durable = (state.term, state.voted_for) == (message.term, message.to)
                 if state.term <= message.term and not durable:
-                    raise InvariantBroken("outbox", f"{name}'s vote is not durable: {message}")
+                    raise InvariantBroken(
+                        "outbox", f"{name} granted a vote before the vote was durable: {message}"
+                    )
         elif kind is AppendEntriesResponse and not message.rejected:  # type: ignore[union-attr]
             self._check_acknowledgement(name, life.disk, machine, message)
 
@@ -192,25 +198,34 @@ class Invariants:
     def _vote(self, name: str, term: int, to: str) -> None:
         voted = self._votes.setdefault((name, term), to)
         if voted != to:
-            raise InvariantBroken("one-vote", f"{name} votes for {voted} and {to} in term {term}")
+            raise InvariantBroken(
+                "one-vote", f"{name} voted for both {voted} and {to} in term {term}"
+            )
 
     def _check_vote_request(self, name: str, disk: Disk, message: Any) -> None:
         state = disk.hard_state
         if (state.term, state.voted_for) != (message.term, message.source):
-            raise InvariantBroken("outbox", f"{name}'s own vote is not durable: {message}")
+            raise InvariantBroken(
+                "outbox", f"{name} requested votes before its own vote was durable: {message}"
+            )
         if not disk.covers(message.last_index, message.last_term):
             raise InvariantBroken(
-                "outbox", f"{name} acknowledges entries that are not durable: {message}"
+                "outbox", f"{name}'s vote request names a last entry that is not durable: {message}"
             )
 
     def _check_acknowledgement(self, name: str, disk: Disk, machine: Any, message: Any) -> None:
         if disk.last_index < message.index:
             raise InvariantBroken(
-                "outbox", f"{name} has entries up to {disk.last_index} on disk only: {message}"
+                "outbox",
+                f"{name} acknowledged entries that are not durable (its disk ends at index "
+                f"{disk.last_index}): {message}",
             )
         term = machine.term_at(message.index)
         if machine.term == message.term and term and not disk.covers(message.index, term):
-            raise InvariantBroken("outbox", f"{name} has a different entry on disk: {message}")
+            raise InvariantBroken(
+                "outbox",
+                f"{name} acknowledged an entry, but has a different entry on disk: {message}",
+            )
 
     def wrote(self, name: str, machine: Any, persist: Persist) -> None:
         """Check a `Persist` when it is written.
@@ -222,13 +237,18 @@ class Invariants:
         life.outputs += 1
         if persist.seq != life.seq + 1:
             raise InvariantBroken(
-                "bounded", f"{name} uses the Persist sequence number {persist.seq} after {life.seq}"
+                "bounded",
+                f"{name}'s Persist sequence numbers are not consecutive: {persist.seq} follows "
+                f"{life.seq}",
             )
         life.seq = persist.seq
         log, entries, state = life.log, persist.entries, persist.hard_state
         vote, life.vote = life.vote, (state.term, state.voted_for)
         if vote[1] is not None and vote[0] == state.term and vote != life.vote:
-            raise InvariantBroken("one-vote", f"{name} writes {state} after {vote}")
+            raise InvariantBroken(
+                "one-vote",
+                f"{name} changed its vote within a term: {state} follows (term, vote) {vote}",
+            )
         if persist.snapshot is not None:
             self._check_snapshot(name, persist.snapshot)
             log.setdefault(persist.snapshot.index, persist.snapshot.term)
@@ -252,11 +272,15 @@ class Invariants:
         if index not in log:
             return
         if life.role is Role.LEADER:
-            raise InvariantBroken("leader-append-only", f"{name} replaces the entry at {index}")
+            raise InvariantBroken(
+                "leader-append-only", f"the leader {name} overwrote its own entry at index {index}"
+            )
         while index in log:
             kept = index <= entries.last_index and entries.term_at(index) == log[index]
             if not kept and self.committed.get(index) == log[index]:
-                raise InvariantBroken("state-machine-safety", f"{name} removes entry {index}")
+                raise InvariantBroken(
+                    "state-machine-safety", f"{name} removed the committed entry {index}"
+                )
             del log[index]
             index += 1
 
@@ -279,7 +303,9 @@ class Invariants:
             elif known[0] != before or not _same(known, entry, hidden=hidden):
                 raise InvariantBroken(
                     "log-matching",
-                    f"{name} has {entry} after term {before}, but other servers have {known}",
+                    f"{name} has {entry} after an entry of term {before}, but an entry with the "
+                    "same index and term had (previous term, payload, kind, configuration) "
+                    f"{known}",
                 )
             elif known[1] is None:
                 table[key] = (before, payload, kind, entry.configuration)
@@ -290,14 +316,19 @@ class Invariants:
         term = self.committed.get(snapshot.index)
         if term != snapshot.term:
             raise InvariantBroken(
-                "state-machine-safety", f"{name} has a snapshot of {snapshot}, not of term {term}"
+                "state-machine-safety",
+                f"{name} has {snapshot}, but the committed entry at the snapshot's index has term "
+                f"{term}",
             )
         if name in self._witnesses:
             return
         file = snapshot.file
         data = bytes(snapshot.data) if file is None else b"%d %d" % (file.size, file.checksum)
         if self._snapshots.setdefault(snapshot.index, data) != data:
-            raise InvariantBroken("state-machine-safety", f"{name} has a different {snapshot}")
+            raise InvariantBroken(
+                "state-machine-safety",
+                f"{name}'s {snapshot} differs from an earlier snapshot at the same index",
+            )
 
     def _check_changes(self, name: str, machine: Any, life: _Life, entries: Entries) -> None:
         """Check that each configuration in a log is a safe successor of the previous one."""
@@ -311,14 +342,16 @@ class Invariants:
                     if life.role is Role.LEADER:
                         raise InvariantBroken(
                             "configuration-safety",
-                            f"{name} appends a configuration at {index} while the one at "
-                            f"{earlier} is pending",
+                            f"{name} appended a configuration at index {index} while the "
+                            f"configuration at index {earlier} was pending",
                         )
                     break
                 earlier -= 1
             if previous.voters and not self._intersect(previous, configuration):
                 raise InvariantBroken(
-                    "configuration-safety", f"{name} goes from {previous} to {configuration}"
+                    "configuration-safety",
+                    f"{name} changed from {previous} to {configuration}, although their quorums "
+                    "need not overlap",
                 )
 
     def _is_change(self, life: _Life, index: int) -> bool:
@@ -346,7 +379,9 @@ class Invariants:
         life = self._lives[name]
         if entries.first_index != life.applied + 1:
             raise InvariantBroken(
-                "state-machine-safety", f"{name} applies {entries!r} after {life.applied}"
+                "state-machine-safety",
+                f"{name} applied {entries!r} out of order: its last applied index was "
+                f"{life.applied}",
             )
         is_witness = name in self._witnesses
         for entry in entries:
@@ -357,7 +392,10 @@ class Invariants:
                 or known is None
                 or not _same(known, entry, hidden=hidden)
             ):
-                raise InvariantBroken("state-machine-safety", f"{name} applies {entry}")
+                raise InvariantBroken(
+                    "state-machine-safety",
+                    f"{name} applied {entry}, which is not the committed entry at that index",
+                )
         life.applied = entries.last_index
         self._known = max(self._known, entries.last_index)
 
@@ -371,7 +409,7 @@ class Invariants:
         if snapshot.index <= life.applied:
             raise InvariantBroken(
                 "state-machine-safety",
-                f"{name} restores {snapshot}, which is not after its last applied entry",
+                f"{name} restored {snapshot}, which is not after its last applied entry",
             )
         self._check_snapshot(name, snapshot)
         life.applied = snapshot.index
@@ -398,7 +436,11 @@ class Invariants:
             InvariantBroken: The states differ.
         """
         if self._digests.setdefault(index, digest) != digest:
-            raise InvariantBroken("state-machine-safety", f"{name}'s state differs at {index}")
+            raise InvariantBroken(
+                "state-machine-safety",
+                f"{name}'s application state at index {index} differs from the state that a "
+                "server had earlier at that index",
+            )
 
     def lost(self, name: str, ids: LogIds) -> None:
         """Record proposals that a server reported as lost.
@@ -436,10 +478,15 @@ class Invariants:
             return
         if index < floor:
             raise InvariantBroken(
-                "reads", f"{name} reads at {index}, but {floor} was already committed"
+                "reads",
+                f"{name} served a stale read at index {index}: index {floor} was committed before "
+                "the read began",
             )
         if life.applied < index:
-            raise InvariantBroken("reads", f"{name} has applied {life.applied}, reads at {index}")
+            raise InvariantBroken(
+                "reads",
+                f"{name} served a read at index {index}, but has applied only index {life.applied}",
+            )
         self._known = max(self._known, index)
 
     def open_reads(self, names: Iterable[str]) -> list[tuple[str, int]]:
@@ -469,7 +516,9 @@ class Invariants:
                 "busy", f"{name}'s deadline is still due after its timeout was handled"
             )
         if life.outputs > OUTPUTS_MAX:
-            raise InvariantBroken("bounded", f"{life.outputs} outputs of {name} in one step")
+            raise InvariantBroken(
+                "bounded", f"{name} produced too many outputs in one step: {life.outputs}"
+            )
         life.outputs = 0
         term, role, commit = machine.term, machine.role, machine.commit_index
         if term < life.term or commit < life.commit:
@@ -532,11 +581,18 @@ class Invariants:
             for index in range(self.commit + 1, commit + 1):
                 at = self.committed[index] = machine.term_at(index)
                 if (index, at) in self._lost:
-                    raise InvariantBroken("outcomes", f"{at}/{index} was reported as lost")
+                    raise InvariantBroken(
+                        "outcomes",
+                        f"entry {index} of term {at} was committed after being reported as lost",
+                    )
             self.commit = self._commits[machine.term] = commit
             self._check_durable(name, life, machine, led=led)
         elif term is not None and term != self.committed[commit]:
-            raise InvariantBroken("state-machine-safety", f"{name} commits term {term} at {commit}")
+            raise InvariantBroken(
+                "state-machine-safety",
+                f"{name} committed an entry of term {term} at index {commit}, but the entry "
+                f"already committed there has term {self.committed[commit]}",
+            )
 
     def _check_durable(self, name: str, life: _Life, machine: Any, *, led: bool) -> None:
         """Check that a quorum has the newly committed entries on disk."""
@@ -552,7 +608,9 @@ class Invariants:
         in_force = (life.configuration, machine.configuration)
         if not any(_is_quorum(each, having) for each in in_force if each.voters):
             raise InvariantBroken(
-                "committed-is-durable", f"{name} commits {commit}, durable at {sorted(having)} only"
+                "committed-is-durable",
+                f"{name} committed entry {commit}, which is durable only on {sorted(having)} and "
+                "not on a quorum",
             )
 
     def _check_progress(self, name: str, machine: Any) -> None:
@@ -560,12 +618,21 @@ class Invariants:
         config, status = machine.config, machine.status()
         for peer in status.peers:
             if not (peer.match < peer.next and peer.match <= status.last_index):
-                raise InvariantBroken("progress", f"{name}: {peer}")
+                raise InvariantBroken(
+                    "progress", f"the leader {name} has an invalid match or next index: {peer}"
+                )
             most = config.inflight_size_max + config.append_size_max + self._largest
             if peer.inflight > config.inflight_messages_max or peer.inflight_size > most:
-                raise InvariantBroken("progress", f"{name} has too much in flight: {peer}")
+                raise InvariantBroken(
+                    "progress",
+                    f"the leader {name} exceeded its in-flight limits for a follower: {peer}",
+                )
             if peer.state is PROBE and peer.inflight:
-                raise InvariantBroken("progress", f"{name} probes more than once: {peer}")
+                raise InvariantBroken(
+                    "progress",
+                    f"the leader {name} has entries in flight to a follower in the probe state: "
+                    f"{peer}",
+                )
             life = self._lives.get(peer.id)
             if life is None or life.term != machine.term or life.disk.is_liar:
                 # The follower is in another term, or its disk has lost durable entries. The servers
@@ -573,7 +640,9 @@ class Invariants:
                 continue
             if life.disk.last_index < peer.match:
                 raise InvariantBroken(
-                    "progress", f"{peer.id} has {life.disk.last_index} on disk: {peer}"
+                    "progress",
+                    f"{peer.id}'s disk ends at index {life.disk.last_index}, below the match "
+                    f"index that the leader {name} records: {peer}",
                 )
 
 

@@ -48,7 +48,9 @@ def check_agreement(cluster: Cluster, is_settled: Callable[[], bool] | None = No
     timeout = max(cluster.config_of(name).election_timeout_limit for name in cluster.names)
     limit = LIVENESS_TIMEOUTS * timeout + ROUND_TRIP * _missing(cluster)
     if not cluster.run_until(is_settled or cluster.agreed, limit, every=0.2):
-        raise InvariantBroken("liveness", f"no agreement: {standing(cluster)}")
+        raise InvariantBroken(
+            "liveness", f"the servers did not converge in time: {standing(cluster)}"
+        )
 
 
 def check_rest(cluster: Cluster, seconds: float) -> None:
@@ -64,17 +66,21 @@ def check_rest(cluster: Cluster, seconds: float) -> None:
     interval = min(cluster.config_of(name).heartbeat_interval for name in cluster.names)
     most = len(cluster.machines) ** 2 * (20 + 4 * seconds / interval)
     if cluster.messages - before > most:
-        raise InvariantBroken("liveness", f"{cluster.messages - before} messages when idle")
+        raise InvariantBroken(
+            "liveness", f"the idle cluster sent too many messages: {cluster.messages - before}"
+        )
     leader = cluster.leader
     if leader is None or not _may_sleep(cluster, leader):
         return
     if not cluster.call(leader, "quiesce"):
-        raise InvariantBroken("liveness", f"the group never sleeps: {standing(cluster)}")
+        raise InvariantBroken(
+            "liveness", f"the idle group did not become quiescent: {standing(cluster)}"
+        )
     cluster.run(interval)  # Deliver the messages that are still in flight.
     before = cluster.messages
     cluster.run(seconds)
     if cluster.messages != before:
-        raise InvariantBroken("liveness", f"the group does not stay asleep: {standing(cluster)}")
+        raise InvariantBroken("liveness", f"the quiescent group sent messages: {standing(cluster)}")
 
 
 def standing(cluster: Cluster) -> str:
@@ -83,8 +89,9 @@ def standing(cluster: Cluster) -> str:
     for name in cluster.machines:
         machine = cluster.machine(name)
         lines.append(
-            f"{name} {machine.role.value} of {machine.leader} in term {machine.term},"
-            f" log {machine.last_index}, commit {machine.commit_index}, {machine.configuration}"
+            f"{name} is {machine.role.value} in term {machine.term}, leader {machine.leader}, "
+            f"last index {machine.last_index}, commit index {machine.commit_index}, "
+            f"{machine.configuration}"
         )
     return "; ".join(lines)
 

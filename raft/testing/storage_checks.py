@@ -172,7 +172,9 @@ class PersistModel:
 
 def _same(found: Stored, expected: Stored) -> None:
     """Assert that the loaded state equals the written state."""
-    assert essence(found) == essence(expected), f"{found}\nis not\n{expected}"
+    assert essence(found) == essence(expected), (
+        f"the storage loaded\n{found}\nbut the written state is\n{expected}"
+    )
 
 
 def _close(storage: Storage) -> None:
@@ -379,8 +381,10 @@ def check_crashes(open_on: Callable[[SimulatedDisk], Storage], rng: Random, *, l
         with _process(open_on, disk, written) as storage:
             found = storage.load()
         prefix = model.prefix(found)
-        assert prefix >= 0, f"this state was never written: {found}"
-        assert prefix >= written, f"{written} were written, {prefix} are left"
+        assert prefix >= 0, f"the storage loaded a state that was never written: {found}"
+        assert prefix >= written, (
+            f"the storage lost writes: {written} had completed, but only {prefix} were recovered"
+        )
         state = model.states[prefix]
         # The state that `load` returned must survive another crash.
         disk.crash()
@@ -418,7 +422,9 @@ def _process(
     except DiskStopped:
         raise
     except Exception as error:  # The storage under test may raise anything.
-        raise AssertionError(f"{written} were written, and can't be read: {error!r}") from error
+        raise AssertionError(
+            f"the storage cannot be opened after {written} completed writes: {error!r}"
+        ) from error
     try:
         yield storage
     finally:

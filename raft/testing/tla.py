@@ -182,7 +182,7 @@ class TlaTrace:
 
     def _born(self, name: str) -> None:
         """Log the start of a process."""
-        assert self._cluster is not None, "the cluster is not ours"
+        assert self._cluster is not None, "this TlaTrace has not created a cluster"
         life = self._cluster.machines[name].life
         if name not in self._shown or self._shown[name].life != life:
             if name in self._shown:
@@ -195,7 +195,7 @@ class TlaTrace:
 
     def _joined(self, name: str) -> None:
         """Log a new member's initial state, even if the member has had no input yet."""
-        assert self._cluster is not None, "the cluster is not ours"
+        assert self._cluster is not None, "this TlaTrace has not created a cluster"
         if name not in self._shown and name in self._cluster.machines:
             self._born(name)
 
@@ -274,7 +274,7 @@ class TlaTrace:
     # --- lines
 
     def _machine(self, name: str) -> Any:
-        assert self._cluster is not None, "the cluster is not ours"
+        assert self._cluster is not None, "this TlaTrace has not created a cluster"
         return self._cluster.machine(name)
 
     def _number(self, name: str | None) -> str:

@@ -75,8 +75,9 @@ class WalForeign(RaftError):
     def __init__(self, segment: int, reason: str) -> None:
         self.file = segment_name(segment)
         super().__init__(
-            f"{self.file} does not fit this log (segment {segment}: {reason}). Nothing was changed."
-            " Use the release that wrote the file, or restore the directory from one backup"
+            f"{self.file} does not match this log (segment {segment}: {reason}). Nothing was "
+            "changed. Use the release that wrote the file, or restore the whole directory from a "
+            "single backup"
         )
         self.segment = segment
         self.reason = reason

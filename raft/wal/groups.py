@@ -68,7 +68,9 @@ class _State:
                 self.log = Log(snapshot.index, snapshot.term)
         if entries:
             if not self.log.base_index < entries.first_index <= self.log.last_index + 1:
-                raise ValueError(f"entry {entries.first_index} does not continue the log")
+                raise ValueError(
+                    f"entry {entries.first_index} is not contiguous with the group's log"
+                )
             self._truncate(entries.first_index)
             self.log.extend(entries)
 
@@ -93,7 +95,7 @@ def _encode(kind: int, group: str, persist: Persist) -> bytes:
 def _decode(record: bytes) -> tuple[int, str, Persist]:
     version, kind, group, encoded, data, *_ = msgpack.unpackb(record, max_array_len=16)
     if version != _VERSION:
-        raise ValueError(f"a record of version {version}, not {_VERSION}")
+        raise ValueError(f"a record has version {version}, expected {_VERSION}")
     body = decode_body(encoded)
     marker, snapshot = body.snapshot, None
     if marker is not None:
@@ -133,7 +135,7 @@ class GroupStorage:
         try:
             self._recover(log.load())
         except (ValueError, TypeError) as error:
-            raise StoredInvalid(f"not the log of a GroupStorage: {error}") from None
+            raise StoredInvalid(f"the log is not a valid GroupStorage log: {error}") from None
         if self._files is not None:
             kept = {self.snapshots(group).verify(self.stored(group)) for group in self._states}
             self._files.delete_all_but(kept)
@@ -204,7 +206,7 @@ class GroupStorage:
 
     def _recover(self, stored: Stored) -> None:
         if stored.hard_state != _SHARED_STATE:
-            raise ValueError("it belongs to a single Raft server")
+            raise ValueError("the log belongs to a single Raft server")
         self._index = 0 if stored.snapshot is None else stored.snapshot.index
         # Groups with changes whose base was deleted: a later base or a deletion must follow.
         without_base: dict[str, None] = {}

@@ -55,7 +55,9 @@ def read_log(disk: Files, *, trailing: int = 1024) -> LogContents:
         if not recovered.last_number and (snapshots := snapshot_names(names)):
             # A snapshot is written only after a segment is durable.
             segment = max(recovered.segments, default=1)
-            raise WalCorrupted(segment, 0, f"there is {snapshots[-1]}, but no log")
+            raise WalCorrupted(
+                segment, 0, f"the snapshot {snapshots[-1]} exists, but the log has no records"
+            )
         return _with_snapshot(disk, recovered, trailing)
     except WalDamaged as error:
         last = last_watermark(watermark)

@@ -286,9 +286,9 @@ def decode_body(data: bytes) -> Body:
             )
         _check_numbers(term, commit, truncate_from)
         if type(regressed) is not bool or not (voted_for is None or type(voted_for) is str):
-            raise ValueError("not a hard state")
+            raise ValueError("the record's hard state has a field of the wrong type")
         if term == 0 and voted_for is not None:
-            raise ValueError("a vote in term 0")
+            raise ValueError("the record has a vote in term 0, but the first term is 1")
         state = HardState(term, voted_for, commit, regressed)
         entries, full = apply_supplement(
             columns[ENTRIES_COLUMNS:],
@@ -299,14 +299,17 @@ def decode_body(data: bytes) -> Body:
             marker = evolve(marker, configuration=full)
         return Body(state, marker, truncate_from, entries)
     except TypeError as error:
-        raise ValueError(f"not the body of a record: {error}") from None
+        raise ValueError(f"the record's body is malformed: {error}") from None
 
 
 def _check_numbers(*numbers: object) -> None:
     """Raise ValueError unless all arguments are non-negative integers."""
     for number in numbers:
         if type(number) is not int or not 0 <= number <= INDEX_MAX:
-            raise ValueError(f"not a number of the log: {type(number).__name__}")
+            raise ValueError(
+                "a number in the record has the wrong type or is out of range (got "
+                f"{type(number).__name__})"
+            )
 
 
 def split_entries(entries: Entries, limit: int = SPLIT_BYTES) -> Iterable[Entries]:

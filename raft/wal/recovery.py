@@ -93,7 +93,10 @@ class Recovery:
             WalCorrupted: As for `feed`.
         """
         if segment <= self._segment:
-            raise ValueError(f"segment {segment} after segment {self._segment}")
+            raise ValueError(
+                f"segment numbers must increase, but segment {segment} follows segment "
+                f"{self._segment}"
+            )
         self._end_segment()
         is_next = segment == self._segment + 1
         end = TornTail(self._segment, self._position)
@@ -172,10 +175,12 @@ class Recovery:
         if watermark is None:
             return
         if self._log_id not in (None, watermark.log_id):
-            raise WalForeign(self._segment, "it and the watermark file belong to different logs")
+            raise WalForeign(
+                self._segment, "the segment and the watermark file belong to different logs"
+            )
         if self._number >= watermark.number:
             return
-        reason = f"record {watermark.number} was durable, but the log ends at {self._number}"
+        reason = f"record {watermark.number} was durable, but the log ends at record {self._number}"
         if watermark.segment not in self._segments:
             raise WalCorrupted(watermark.segment, 0, reason)
         raise self._corrupted(reason)
@@ -224,11 +229,16 @@ class Recovery:
         else:
             version, log_id, segment = preamble
             if version != FORMAT_VERSION:
-                raise WalForeign(self._segment, f"of version {version}, not {FORMAT_VERSION}")
+                raise WalForeign(
+                    self._segment,
+                    f"the segment has format version {version}, expected {FORMAT_VERSION}",
+                )
             if segment != self._segment:
-                raise WalForeign(self._segment, f"its preamble says segment {segment}")
+                raise WalForeign(
+                    self._segment, f"the segment's preamble contains the segment number {segment}"
+                )
             if self._log_id not in (None, log_id):
-                raise WalForeign(self._segment, "of another log")
+                raise WalForeign(self._segment, "the segment belongs to another log")
             self._log_id = log_id
             self._consume(PREAMBLE_BYTES)
         self._seed = segment_seed(log_id, self._segment)
@@ -244,7 +254,8 @@ class Recovery:
             return False
         if header.kind not in RECORD_KINDS:
             raise WalForeign(
-                self._segment, f"has a record of kind {header.kind}, which a later release wrote"
+                self._segment,
+                f"the segment has a record of kind {header.kind}, which a later release wrote",
             )
         end = HEADER_BYTES + header.size
         if len(self._buffer) < end:
@@ -258,7 +269,7 @@ class Recovery:
         if header.number != self._number + 1 or (
             (header.kind == RecordKind.SEGMENT) is not self._wants_segment_record
         ):
-            raise self._corrupted("a record out of order")
+            raise self._corrupted("a record is out of order")
         self._replay_record(header, body)
         self._consume(end)
         return True
@@ -310,7 +321,7 @@ class Recovery:
             head = bytes(buffer[at : at + HEADER_BYTES])
             header = decode_header(head, self._seed + self._position + at)
             if header is not None and header.durable > self._number:
-                raise self._corrupted(f"record {self._number + 1} was durable and can't be read")
+                raise self._corrupted(f"record {self._number + 1} was durable, but cannot be read")
             at += 1
         rest = len(RECORD_MAGIC) - 1 if at < 0 else len(buffer) - at
         self._consume(max(0, len(buffer) - rest))

@@ -80,5 +80,7 @@ class Replay:
             raise ValueError(f"entry {first} does not follow entry {log.last_index}")
         term = entries.runs[0][1]
         if term < log.last_term:
-            raise ValueError(f"the term falls from {log.last_term} to {term}")
+            raise ValueError(
+                f"entry terms must not decrease, but the term falls from {log.last_term} to {term}"
+            )
         log.extend(entries)

@@ -65,8 +65,7 @@ class WalStorage:
     ) -> None:
         if not hasattr(disk, "sync_directory"):
             raise TypeError(
-                f"disk must have the operations of `raft.wal.files.Files`, not be a"
-                f" {type(disk).__name__}"
+                f"disk must implement `raft.wal.files.Files`, but {type(disk).__name__} does not"
             )
         self._disk = disk
         self._trailing = trailing
@@ -104,7 +103,8 @@ class WalStorage:
             raise ValueError("the log is closed")
         if self._has_failed:
             raise WalFailed(
-                "an earlier write failed: reopen the log and restart the server from it"
+                "an earlier write failed: reopen the log and restart the server from the "
+                "recovered state"
             )
         self._has_failed = True
         disk, writer = self._disk, self._writer

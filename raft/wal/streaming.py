@@ -42,7 +42,7 @@ class SnapshotFiles:
     def __init__(self, disk: Files) -> None:
         if not hasattr(disk, "sync_directory"):
             raise TypeError(
-                f"disk must have the operations of `raft.wal.Files`, not be a {type(disk).__name__}"
+                f"disk must implement `raft.wal.Files`, but {type(disk).__name__} does not"
             )
         self._disk = disk
         self._prefix = ""
@@ -125,7 +125,9 @@ class SnapshotFiles:
 
     def _damaged(self, file: SnapshotFile) -> WalDamaged:
         path = self._name(file.name)
-        return WalDamaged(path, f"{path} is damaged or missing (a snapshot of {file.size} bytes)")
+        return WalDamaged(
+            path, f"{path} is damaged or missing (expected a snapshot of {file.size} bytes)"
+        )
 
     # --- for a storage
 

@@ -206,7 +206,7 @@ class WalWriter:
     def _check_begun(self) -> None:
         """Raise `ValueError` unless a segment was begun and its header is durable."""
         if not self.segment:
-            raise ValueError("begin a segment first")
+            raise ValueError("the log has no open segment: begin a segment first")
         if self.durable < self._header_number:
             raise ValueError("sync the new segment and call `synced` before appending to it")
 

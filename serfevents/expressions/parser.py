@@ -144,7 +144,9 @@ class _Parser:
         """Append `fragment` to the current alternative, and enforce the program's size limit."""
         self._size += len(fragment.instructions)
         if self._size > SIZE_MAX:
-            raise InvalidExpression("too-large", f"more than {SIZE_MAX} instructions")
+            raise InvalidExpression(
+                "too-large", f"the expression compiles to more than {SIZE_MAX} instructions"
+            )
         self._groups[-1].pieces.append(fragment)
 
     def _push_set(

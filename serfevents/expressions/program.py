@@ -124,7 +124,8 @@ def repeated(fragment: Fragment, least: int, most: int | None, *, counted: bool)
         copies = 1 if most == 0 else copies * max(1, times)
         if times >= 2 and copies > COPIES_MAX:
             raise InvalidExpression(
-                "invalid-repeat-size", f"{copies} repetitions of one subexpression"
+                "invalid-repeat-size",
+                f"the expression repeats a subexpression {copies} times; the limit is {COPIES_MAX}",
             )
     body = fragment.instructions
     size = len(body) * max(least, 1) + 2 if most is None else (len(body) + 1) * most - least
@@ -149,7 +150,9 @@ def _over(
     _check_size(len(instructions))
     height = 1 + max((each.height for each in fragments), default=0)
     if height > HEIGHT_MAX:
-        raise InvalidExpression("nested-too-deeply", f"more than {HEIGHT_MAX} levels")
+        raise InvalidExpression(
+            "nested-too-deeply", f"the expression is nested more than {HEIGHT_MAX} levels deep"
+        )
     if copies is None:
         copies = max((each.copies for each in fragments), default=1)
     return Fragment(instructions, copies, height)
@@ -158,4 +161,6 @@ def _over(
 def _check_size(size: int) -> None:
     """Reject a program that is too large, before its memory is allocated."""
     if size > SIZE_MAX:
-        raise InvalidExpression("too-large", f"more than {SIZE_MAX} instructions")
+        raise InvalidExpression(
+            "too-large", f"the expression compiles to more than {SIZE_MAX} instructions"
+        )

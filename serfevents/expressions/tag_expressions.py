@@ -191,7 +191,9 @@ def check_steps(steps: int) -> None:
         InvalidExpression: The search exceeds the limit (reason `too-costly`).
     """
     if steps > STEPS_MAX:
-        raise InvalidExpression("too-costly", f"more than {STEPS_MAX} steps to match one tag value")
+        raise InvalidExpression(
+            "too-costly", f"the expression needs more than {STEPS_MAX} steps to match one tag value"
+        )
 
 
 def compile_expression(expression: str) -> TagExpression:

@@ -81,7 +81,9 @@ def decode_line(line: bytes) -> Record | None:
     without error, and fails only when it tries to join that address.
     """
     if len(line) > LINE_MAX:
-        raise DecodeError("too-long", f"{len(line)} bytes")
+        raise DecodeError(
+            "too-long", f"the snapshot line has {len(line)} bytes; the limit is {LINE_MAX}"
+        )
     if line == b"leave":
         return Leave()
     if line.startswith(b"#"):
@@ -103,7 +105,7 @@ def _decode_alive(value: bytes) -> Record:
 def _decode_alive_by_name(value: bytes) -> Record:
     """Decode an `alive-by-name` line, for a member without an address. Serf skips such lines."""
     if not value:
-        raise DecodeError("address", "an empty name")
+        raise DecodeError("address", "the alive-by-name line has an empty member name")
     name = _decode_text(value)
     return Alive(name, (name, 0))
 
@@ -142,7 +144,9 @@ _DECODERS: Final[dict[bytes, Callable[[bytes], Record]]] = {
 
 def _decode_text(value: bytes) -> str:
     if len(value) > NAME_MAX:
-        raise DecodeError("too-long", f"{len(value)} bytes")
+        raise DecodeError(
+            "too-long", f"the snapshot line's value has {len(value)} bytes; the limit is {NAME_MAX}"
+        )
     return value.decode("utf-8", "surrogateescape")
 
 
@@ -150,7 +154,9 @@ def _checked_text(text: str) -> str:
     if "\n" in text:
         raise ValueError(f"a snapshot record must not contain a line break: {text[:64]!r}")
     if len(text.encode("utf-8", "surrogateescape")) > NAME_MAX:
-        raise ValueError(f"more than {NAME_MAX} bytes: {text[:64]!r}")
+        raise ValueError(
+            f"a string in a snapshot record must have at most {NAME_MAX} bytes: {text[:64]!r}"
+        )
     return text
 
 
@@ -164,7 +170,9 @@ def _format_address(address: Address) -> str:
     """Return an endpoint in the form of Go's net.TCPAddr."""
     text = f"[{address[0]}]:{address[1]}" if ":" in address[0] else f"{address[0]}:{address[1]}"
     if _parse_address(text.encode()) is None:
-        raise ValueError(f"not an IP and a port that can be joined: {address!r}")
+        raise ValueError(
+            f"an address in a snapshot record must be a valid IP address and port, not {address!r}"
+        )
     return text
 
 

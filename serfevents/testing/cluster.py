@@ -185,7 +185,7 @@ class Cluster(Network):
                 if expected.setdefault(other, status) != status or (
                     other not in group and status in ("alive", "leaving")
                 ):
-                    return f"at {name} the status of {other} is {status or 'unknown'}"
+                    return f"{name} has an unexpected status for {other}: {status or 'unknown'}"
         return ""
 
     def converged(self, among: Iterable[str] | None = None) -> bool:
@@ -205,13 +205,16 @@ class Cluster(Network):
         in a crash. A member also need not receive an event that is older than its snapshot. A
         member that joined with `replay=False` need not receive the events from before that join.
         """
-        assert self.invariants is not None, "deliveries are recorded with check=True only"
+        assert self.invariants is not None, "deliveries are recorded only with check=True"
         for time, origin, event in self.fired:
             live = [name for name in self._running() if self._owed[name][0] <= time]
             reached = [name for name in live if self.invariants.delivered(name, event)]
             for name in live if reached else ():
                 if name not in reached and event[0] >= self._owed[name][1]:
-                    return f"{name} did not get {event}, which {origin} fired at {time:.3f}"
+                    return (
+                        f"{name} did not receive the event {event}, which {origin} fired at "
+                        f"{time:.3f}"
+                    )
         return ""
 
     def delivered(self) -> bool:

@@ -151,7 +151,7 @@ class Invariants:
                 self._check_intent(name, life, payload)
             case QueryReceived(_, ltime, number, source=source):
                 if (ltime, number, source) in life.asked:
-                    raise InvariantBroken("query", f"{name} got a query twice: {output}")
+                    raise InvariantBroken("query", f"{name} delivered a query twice: {output}")
                 life.asked.add((ltime, number, source))
             case QueryAcknowledged(query, source):
                 self._check_answer(name, life, query, source, is_ack=True)
@@ -172,35 +172,51 @@ class Invariants:
         outputs, life.outputs = life.outputs, 0
         statistics = machine.statistics()
         if outputs > self._outputs_max + 4 * int(statistics["members"]):
-            raise InvariantBroken("bounded", f"{name} produced {outputs} outputs for one input")
+            raise InvariantBroken(
+                "bounded", f"{name} produced too many outputs for one input: {outputs}"
+            )
         clocks = [int(statistics[clock]) for clock in _CLOCKS]
         if any(new < old for new, old in zip(clocks, life.clocks, strict=True)):
-            raise InvariantBroken("clock", f"{name} went back from {life.clocks} to {clocks}")
+            raise InvariantBroken(
+                "clock", f"one of {name}'s Lamport clocks decreased: {life.clocks} became {clocks}"
+            )
         life.clocks = clocks
         if clocks[1] <= life.newest:
-            raise InvariantBroken("clock", f"{name} is at {clocks[1]} after event {life.newest}")
+            raise InvariantBroken(
+                "clock",
+                f"{name}'s event clock is {clocks[1]}, but must exceed the Lamport time "
+                f"{life.newest} of a delivered event",
+            )
         due = machine.next_timeout()
         if due is not None and due < now:
-            raise InvariantBroken("busy", f"at {now} the deadline of {name} is {due}")
+            raise InvariantBroken(
+                "busy", f"{name}'s next timeout {due} is in the past at time {now}"
+            )
         for query, deadline in life.deadlines.items():
             if deadline < now:
-                raise InvariantBroken("query", f"{query} of {name} did not end by {deadline}")
+                raise InvariantBroken(
+                    "query", f"{name}'s query {query} did not finish by its deadline {deadline}"
+                )
         self._steps += 1
         if self._every and self._steps % self._every == 0:
             machine.check_invariants()
 
     def _check_event(self, name: str, life: _Life, event: tuple[int, str, bytes]) -> None:
         if event in life.events:
-            raise InvariantBroken("exactly-once", f"{name} got {event} twice")
+            raise InvariantBroken("exactly-once", f"{name} delivered the event {event} twice")
         if event[0] <= life.floor:
-            raise InvariantBroken("exactly-once", f"{name} got {event} again after a restart")
+            raise InvariantBroken(
+                "exactly-once", f"{name} delivered the event {event} again after a restart"
+            )
         life.events.add(event)
         life.newest = max(life.newest, event[0])
 
     def _check_change(self, name: str, life: _Life, member: str, change: Change) -> None:
         before = life.changes.get(member)
         if not self._coalesced and before not in _FOLLOWS[change]:
-            raise InvariantBroken("status", f"{name} reports {change} of {member} after {before}")
+            raise InvariantBroken(
+                "status", f"{name} reported {change} for {member}, which cannot follow {before}"
+            )
         life.changes[member] = change
         if change is Change.JOIN:
             life.joins[member] = life.joins.get(member, 0) + 1
@@ -210,7 +226,9 @@ class Invariants:
         member = (decode_leave(payload) if leaves else decode_join(payload)).node
         times = life.intents[payload] = life.intents.get(payload, 0) + 1
         if times > 1 + life.joins.get(member, 0):
-            raise InvariantBroken("rebroadcast", f"{name} broadcasts {payload!r} {times} times")
+            raise InvariantBroken(
+                "rebroadcast", f"{name} broadcast the intent {payload!r} too often ({times} times)"
+            )
 
     def _check_answer(
         self, name: str, life: _Life, query: int, source: str, *, is_ack: bool
@@ -218,7 +236,8 @@ class Invariants:
         sources = life.answers.setdefault(query, (set(), set()))[not is_ack]
         if query in life.finished or source in sources:
             raise InvariantBroken(
-                "query", f"{name} counted a duplicate or late response from {source}: {query}"
+                "query",
+                f"{name} counted a duplicate or late response from {source} to query {query}",
             )
         sources.add(source)
 
@@ -227,7 +246,9 @@ class Invariants:
         counted = len(acks), len(answers)
         if outcome.query in life.finished or counted != (outcome.acks, outcome.responses):
             raise InvariantBroken(
-                "query", f"{name} finished a query with {outcome} after counting {counted}"
+                "query",
+                f"{name} reported {outcome}, which is a duplicate or does not match the (acks, "
+                f"responses) delivered: {counted}",
             )
         life.finished.add(outcome.query)
         life.deadlines.pop(outcome.query, None)

@@ -115,14 +115,16 @@ def _decode_query(payload: bytes) -> Query:
     fields = decode_fields(payload[1:])
     filters = take_list(fields, b"Filters")
     if len(filters) > FILTERS_MAX:
-        raise DecodeError("too-large", f"a query with {len(filters)} filters")
+        raise DecodeError(
+            "too-large", f"the query has {len(filters)} filters; the limit is {FILTERS_MAX}"
+        )
     timeout = take_int(fields, b"Timeout", -INT_MAX - 1, INT_MAX)
     return Query(
         take_uint(fields, b"LTime", U64_MAX),
         take_uint(fields, b"ID", U32_MAX),
         _address(take_raw(fields, b"Addr"), take_uint(fields, b"Port", U16_MAX)),
         take_text(fields, b"SourceNode"),
-        tuple(to_bytes(each, "a filter") for each in filters),
+        tuple(to_bytes(each, "a query filter") for each in filters),
         take_uint(fields, b"Flags", U32_MAX),
         take_uint(fields, b"RelayFactor", U8_MAX),
         timeout / _NANOSECONDS,
@@ -164,7 +166,7 @@ def decode_relay(payload: bytes) -> Relay:
     if to is None:
         to = {}
     if type(to) is not dict:
-        raise DecodeError("bad-field", "DestAddr is not a map")
+        raise DecodeError("bad-field", "the field DestAddr must be a map")
     # The port is signed on the wire, because Go's net.UDPAddr uses an int.
     port = take_int(to, b"Port", -INT_MAX - 1, INT_MAX)
     address = _address(take_raw(to, b"IP"), port)
@@ -181,12 +183,12 @@ def decode_filter(blob: bytes) -> Filter:
     if kind == FilterType.NODE:
         value, _ = decode_value(blob[1:])
         if type(value) is not list:
-            raise DecodeError("malformed", "a filter without names")
-        return NodeFilter(tuple(to_text(name, "a name") for name in value))
+            raise DecodeError("malformed", "the node filter is not a list of names")
+        return NodeFilter(tuple(to_text(name, "a name in a node filter") for name in value))
     if kind == FilterType.TAG:
         fields = decode_fields(blob[1:])
         return TagFilter(take_text(fields, b"Tag"), take_text(fields, b"Expr"))
-    raise DecodeError("unknown-filter", f"a filter of type {kind}")
+    raise DecodeError("unknown-filter", f"the query has a filter of unknown type {kind}")
 
 
 _VERSIONS = (
@@ -206,13 +208,13 @@ def decode_conflict_response(payload: bytes) -> ConflictResponse:
         DecodeError: `payload` is not such a message.
     """
     if payload[:1] != _CONFLICT_RESPONSE:
-        raise DecodeError("unknown-type", "not a response to a name conflict query")
+        raise DecodeError("unknown-type", "the message is not a response to a name conflict query")
     fields = decode_fields(payload[1:])
     tags = fields.get(b"Tags")
     if tags is None:
         tags = {}
     if type(tags) is not dict:
-        raise DecodeError("bad-field", "Tags is not a map")
+        raise DecodeError("bad-field", "the field Tags must be a map")
     return ConflictResponse(
         take_text(fields, b"Name"),
         _address(take_raw(fields, b"Addr"), take_uint(fields, b"Port", U16_MAX)),
@@ -229,7 +231,7 @@ def decode_key_request(payload: bytes) -> KeyRequest:
         DecodeError: `payload` is not such a message.
     """
     if payload[:1] != _KEY_REQUEST:
-        raise DecodeError("unknown-type", "not a key")
+        raise DecodeError("unknown-type", "the message is not a key request")
     return KeyRequest(take_raw(decode_fields(payload[1:]), b"Key"))
 
 
@@ -240,7 +242,7 @@ def decode_key_response(payload: bytes) -> KeyResponse:
         DecodeError: `payload` is not such a message.
     """
     if payload[:1] != _KEY_RESPONSE:
-        raise DecodeError("unknown-type", "not a response to a key query")
+        raise DecodeError("unknown-type", "the message is not a response to a key query")
     fields = decode_fields(payload[1:])
     return KeyResponse(
         take_bool(fields, b"Result"),

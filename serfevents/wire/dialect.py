@@ -84,7 +84,7 @@ def encode_uint(value: int) -> bytes:
     if 0 <= value < 128:
         return _FIXINT[value]
     if not 0 <= value <= U64_MAX:
-        raise ValueError(f"{value} is not within 0 to 2**64 - 1")
+        raise ValueError(f"an unsigned integer must be from 0 to 2**64 - 1, not {value}")
     if value <= U16_MAX:
         return _U8(0xCC, value) if value < 256 else _U16(0xCD, value)
     return _U32(0xCE, value) if value <= U32_MAX else _U64(0xCF, value)
@@ -139,7 +139,7 @@ def decode_fields_and_rest(data: bytes) -> tuple[Fields, bytes]:
         return value, rest
     if value is None:
         return {}, rest
-    raise DecodeError("malformed", f"a {type(value).__name__} instead of fields")
+    raise DecodeError("malformed", f"the message body must be a map, not {type(value).__name__}")
 
 
 def decode_value(data: bytes) -> tuple[object, bytes]:
@@ -149,7 +149,9 @@ def decode_value(data: bytes) -> tuple[object, bytes]:
         DecodeError: `too-large`, or `malformed`.
     """
     if len(data) > MESSAGE_SIZE_MAX:
-        raise DecodeError("too-large", f"a message of {len(data)} bytes")
+        raise DecodeError(
+            "too-large", f"the message has {len(data)} bytes; the limit is {MESSAGE_SIZE_MAX}"
+        )
     try:
         check_claims(data)
         value = msgpack.unpackb(
@@ -173,7 +175,9 @@ def take_int(fields: Fields, key: bytes, minimum: int, maximum: int) -> int:
         return value
     if value is None:
         return 0
-    raise DecodeError("bad-field", f"{key.decode()} is not within {minimum} to {maximum}")
+    raise DecodeError(
+        "bad-field", f"the field {key.decode()} must be an integer from {minimum} to {maximum}"
+    )
 
 
 def take_uint(fields: Fields, key: bytes, maximum: int) -> int:
@@ -197,7 +201,7 @@ def to_bytes(value: object, what: str) -> bytes:
         return b""
     if type(value) is list and all(type(item) is int and 0 <= item < 256 for item in value):
         return bytes(value)
-    raise DecodeError("bad-field", f"{what} is not bytes")
+    raise DecodeError("bad-field", f"{what} must be a byte string")
 
 
 def to_text(value: object, what: str) -> str:
@@ -237,7 +241,7 @@ def take_bool(fields: Fields, key: bytes) -> bool:
     value = fields.get(key)
     if value is None or type(value) is bool:
         return bool(value)
-    raise DecodeError("bad-field", f"{key.decode()} is not a bool")
+    raise DecodeError("bad-field", f"the field {key.decode()} must be a bool")
 
 
 def take_list(fields: Fields, key: bytes) -> list[object]:
@@ -251,4 +255,4 @@ def take_list(fields: Fields, key: bytes) -> list[object]:
         return []
     if type(value) is list:
         return value
-    raise DecodeError("bad-field", f"{key.decode()} is not an array")
+    raise DecodeError("bad-field", f"the field {key.decode()} must be an array")

@@ -95,14 +95,16 @@ def decode_state(data: bytes, *, size_max: int, members_max: int, events_size_ma
         DecodeError: `unknown-type`, `malformed`, `bad-field` or `too-large`.
     """
     if len(data) > size_max:
-        raise DecodeError("too-large", f"a state of {len(data)} bytes")
+        raise DecodeError(
+            "too-large", f"the push/pull state has {len(data)} bytes; the limit is {size_max}"
+        )
     if data[:1] != _PUSH_PULL:
-        raise DecodeError("unknown-type", "not a push/pull state")
+        raise DecodeError("unknown-type", "the message is not a push/pull state")
     reader = _StateReader(data, members_max, events_size_max)
     try:
         return reader.read()
     except (ValueError, TypeError, msgpack.OutOfData) as error:
-        raise DecodeError("malformed", str(error) or "cut off") from None
+        raise DecodeError("malformed", str(error) or "the push/pull state is truncated") from None
 
 
 class _StateReader:
@@ -138,7 +140,9 @@ class _StateReader:
             value = self._unpacker.unpack()
         if type(value) is int and value >= 0:
             return value
-        raise DecodeError("bad-field", "a value that is not a Lamport time")
+        raise DecodeError(
+            "bad-field", "a Lamport time in the push/pull state is not an unsigned integer"
+        )
 
     def names(self) -> tuple[str, ...]:
         """Read a list of members."""
@@ -155,7 +159,10 @@ class _StateReader:
         events: list[UserEvent] = []
         slots = self._unpacker.read_array_header()
         if slots > SLOTS_MAX:
-            raise DecodeError("too-large", f"a state with {slots} event slots")
+            raise DecodeError(
+                "too-large",
+                f"the push/pull state has {slots} event slots; the limit is {SLOTS_MAX}",
+            )
         for _ in range(slots):
             if not self._is_nil():
                 self._read_slot(events)
@@ -190,7 +197,9 @@ class _StateReader:
                 self._unpacker.skip()
         self._events_room -= len(event.name) + len(event.payload) + 64
         if self._events_room < 0:
-            raise DecodeError("too-large", "a state with too many events")
+            raise DecodeError(
+                "too-large", "the events in the push/pull state exceed the size limit"
+            )
         return event
 
     def _fields(self) -> int:
@@ -200,19 +209,25 @@ class _StateReader:
         """
         count: int = self._unpacker.read_map_header()
         if count > FIELDS_MAX:
-            raise DecodeError("too-large", f"a map with {count} fields")
+            raise DecodeError(
+                "too-large",
+                f"a map in the push/pull state has {count} fields; the limit is {FIELDS_MAX}",
+            )
         return count
 
     def _count(self, count: int) -> int:
         if count > self._members_max:
-            raise DecodeError("too-large", f"a state that names {count} members")
+            raise DecodeError(
+                "too-large",
+                f"the push/pull state lists {count} members; the limit is {self._members_max}",
+            )
         return count
 
     def _peek(self) -> int:
         """Return the first byte of the next value, without reading it."""
         at: int = self._unpacker.tell()
         if at >= len(self._data):
-            raise DecodeError("malformed", "cut off")
+            raise DecodeError("malformed", "the push/pull state is truncated")
         return self._data[at]
 
     def _is_nil(self) -> bool:
@@ -227,7 +242,7 @@ class _StateReader:
         first = self._peek()
         if first == NIL[0] or 0xA0 <= first <= 0xBF or first in _RAW:
             return self._unpacker.unpack() or b""
-        raise DecodeError("bad-field", "a value that is not a string")
+        raise DecodeError("bad-field", "a name or payload in the push/pull state is not a string")
 
     def _text(self) -> str:
         return self._raw().decode("utf-8", "surrogateescape")

@@ -358,7 +358,7 @@ def test_compounds_of_255_parts_are_read_though_never_written(vector: Any) -> No
 
     assert wires[0] == raw(vector["wire"])
     assert [part for wire in wires for part in decode_compound(wire[1:])[0]] == parts
-    with pytest.raises(ValueError, match="255 parts exceed 127"):
+    with pytest.raises(ValueError, match="at most 127 parts, not 255"):
         encode_compound(parts[:255])
 
 

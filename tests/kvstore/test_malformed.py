@@ -232,7 +232,7 @@ def test_a_program_that_applies_a_malformed_command_gets_an_exception(
     for wrong in wrong_of(command, texts=False):
         # The message names the field, and what it is instead.
         with pytest.raises(
-            TypeError, match=rf"^{short(command)}\.\w+ (must be .*, not|cannot hold) "
+            TypeError, match=rf"^{short(command)}\.\w+ (must be .*, not|contains an item) "
         ):
             store.apply(wrong, now=50_000)
         with pytest.raises(TypeError, match=short(command)):
@@ -249,11 +249,11 @@ def test_a_program_that_applies_a_malformed_command_gets_an_exception(
 @pytest.mark.parametrize(
     ("wrong", "advice"),
     [
-        (Put("k", "v"), "Put.value must be bytes, not str: encode it first"),  # type: ignore[arg-type]
-        (Txn(when=[Check("a")]), "must be tuple, not list: write tuple(...) around it"),  # type: ignore[arg-type]
-        (Touch("key"), "Touch.keys must be tuple, not str: write (text,) for a single one"),  # type: ignore[arg-type]
-        (Txn(then=(Noop(),)), "Txn.then cannot hold Noop()"),  # type: ignore[arg-type]
-        (SessionOpen(meta=(("a",),)), "SessionOpen.meta cannot hold ('a',)"),  # type: ignore[arg-type]
+        (Put("k", "v"), "Put.value must be bytes, not str: encode the string first"),  # type: ignore[arg-type]
+        (Txn(when=[Check("a")]), "must be tuple, not list: convert the list with tuple(...)"),  # type: ignore[arg-type]
+        (Touch("key"), "Touch.keys must be tuple, not str: write (text,) for a single string"),  # type: ignore[arg-type]
+        (Txn(then=(Noop(),)), "Txn.then contains an item of the wrong type: Noop()"),  # type: ignore[arg-type]
+        (SessionOpen(meta=(("a",),)), "meta contains an item of the wrong type: ('a',)"),  # type: ignore[arg-type]
         (Get(None), "Get.key must be str, not None"),  # type: ignore[arg-type]
     ],
     ids=short,

@@ -105,7 +105,7 @@ def test_a_writer_fails_if_its_view_is_closed_midway():
 def test_a_writer_that_was_closed_early_does_not_look_complete():
     with SnapshotWriter(store_with("a").view()) as writer:
         pass
-    with pytest.raises(ValueError, match="closed before its last piece"):
+    with pytest.raises(ValueError, match="closed before the whole snapshot was written"):
         b"".join(writer)
 
 

@@ -138,7 +138,7 @@ def test_invalid_command_raises() -> None:
 def test_an_argument_of_a_wrong_type_raises(misuse: Callable[[Any], object]) -> None:
     store = made(Put("a"), Put("b"))
 
-    with pytest.raises(TypeError, match=r"must be|is not a view"):
+    with pytest.raises(TypeError, match=r"must be"):
         misuse(store)
 
 

@@ -45,7 +45,7 @@ def test_a_seed_is_a_host_and_a_port(where: Any) -> None:
     [("", 1), ("a", 0), ("a", 65536), ("a", -1), ("a", "1"), (b"a", 1), (None, 1), "ab", "a:1", ()],
 )
 def test_anything_else_is_no_seed(where: Any) -> None:
-    with pytest.raises(ValueError, match=r"not an address .*parse_address"):
+    with pytest.raises(ValueError, match=r"expected an address .*parse_address"):
         check_seed(where)
 
 
@@ -64,7 +64,7 @@ def test_our_own_address_is_kept_as_peers_tell_it(host: str, kept: str) -> None:
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::", "::ffff:0.0.0.0", "localhost", "10.0.0"])
 def test_our_own_address_is_an_ip_that_others_can_use(host: str) -> None:
-    with pytest.raises(ValueError, match=r"can't reach|IP"):
+    with pytest.raises(ValueError, match=r"cannot reach|IP"):
         check_address((host, 7946))
 
 
@@ -137,7 +137,7 @@ def test_time_is_a_number() -> None:
         ("member", (b"b",), "name must be a string"),
         ("forget", (b"b", 0.0), "name must be a string"),
         ("ping", (["b"], 0.0), "name must be a string"),
-        ("message", (None, b"x", 0.0), "not an address"),
+        ("message", (None, b"x", 0.0), "expected an address"),
     ],
 )
 def test_an_input_names_the_argument_that_it_can_not_take(

@@ -78,7 +78,9 @@ def test_a_state_nested_deeper_than_python_prints_is_refused_like_any_other(dept
     a.stream_received(stream, entries(1, entry), 1.0)
 
     assert of(PacketRejected, drain(a)) == [
-        PacketRejected(address("b"), "bad-state", "invalid entries of a push/pull: 1")
+        PacketRejected(
+            address("b"), "bad-state", "invalid member records skipped in a push/pull message: 1"
+        )
     ]
 
 
@@ -176,7 +178,8 @@ def test_invalid_entries_are_tolerated_up_to_a_limit() -> None:
             many,
             address("b"),
             "too-many-refused",
-            "too-many-refused: the last as bad-name: a name of 0 bytes",
+            "too-many-refused: the push/pull message has more than 1024 invalid member records; "
+            "the last error was bad-name: a member name must have 1 to 512 bytes, not 0",
         )
     ]
 
@@ -266,7 +269,7 @@ def test_the_first_of_several_incompatible_versions_is_reported() -> None:
     tells(a, accepts(a, now=1.0), push_pull(*misfits), now=1.0)
 
     (refused,) = of(MergeRefused, drain(a))
-    assert refused.reason.startswith("protocol version 200 of a member")
+    assert refused.reason.startswith("a member's protocol version 200")
 
 
 # --- callers ---------------------------------------------------------------------------------

@@ -143,7 +143,7 @@ def test_the_applications_versions_must_be_in_order(versions: tuple[int, int, in
 
 @pytest.mark.parametrize("label", [bytes(256), "text"])
 def test_a_label_is_at_most_255_bytes(label: Any) -> None:
-    with pytest.raises(ValueError, match="label must be bytes, at most 255"):
+    with pytest.raises(ValueError, match="label must be a bytes object of at most 255"):
         Config(label=label)
 
 
@@ -171,11 +171,14 @@ def test_one_network_is_a_tuple_too() -> None:
     ("changes", "reason"),
     [
         ({"probe_timeout": 0.51}, "indirect acks would arrive after the probe has ended"),
-        ({"probe_interval": 0.9}, "lower probe_timeout, or accept that with slow_helpers=True"),
+        (
+            {"probe_interval": 0.9},
+            "lower probe_timeout, or accept that risk with slow_helpers=True",
+        ),
         ({"probe_timeout": 1.0, "slow_helpers": True}, "no time is left for indirect pings"),
         (
             {"gossip_to_the_dead_time": 0.1, "gossip_interval": 0.2},
-            "a dead member would be forgotten before it could refute",
+            "declared dead would be forgotten before that member could refute",
         ),
         (
             {"datagram_size": 512, "label": bytes(255)},

@@ -27,8 +27,11 @@ def test_a_decode_error_has_a_stable_reason_and_perhaps_a_detail() -> None:
 def test_refusals_carry_what_they_are_about() -> None:
     unknown, large, full = UnknownMember("go1"), PayloadTooLarge(9, 8), QueueFull("events", 7)
 
-    assert (unknown.name, str(unknown)) == ("go1", "no reachable member is called 'go1'")
+    assert (unknown.name, str(unknown)) == (
+        "go1",
+        "the member 'go1' is unknown, is dead, or has left",
+    )
     assert (large.size, large.limit) == (9, 8)
-    assert str(large) == "9 bytes exceed the limit of 8"
+    assert str(large) == "the payload of 9 bytes exceeds the limit of 8 bytes"
     assert full.limit == 7
     assert str(full) == "the queue of events is full: its limit is 7"

@@ -142,7 +142,7 @@ def test_a_stream_that_ends_before_the_answer_fails_its_seed() -> None:
 @pytest.mark.parametrize(
     ("answer", "reason", "detail"),
     [
-        (bytes([200]), "unknown-type", "unknown-type: a stream does not carry type 200"),
+        (bytes([200]), "unknown-type", "unknown-type: message type 200 is not valid on a stream"),
         (stream_bytes(Ack(1)), "unexpected-message", "Ack"),
         (stream_bytes(UserMessage(b"x")), "unexpected-message", "UserMessage"),
     ],
@@ -299,7 +299,7 @@ def test_members_that_no_common_protocol_unites_are_refused_as_a_whole() -> None
         CloseStream(1),
         MergeRefused(
             address("b"),
-            "protocol version 2 of a member is not within 3 to 5, the range of all alive members",
+            "a member's protocol version 2 is outside the range of all alive members (3 to 5)",
         ),
     ]
     assert a.member("b") is None
@@ -314,7 +314,9 @@ def test_entries_that_describe_no_member_are_left_out_counted_and_reported() -> 
     a.stream_received(stream, nameless, 1.0)
 
     assert speech(a) == [
-        PacketRejected(address("b"), "bad-name", "invalid entries of a push/pull: 1"),
+        PacketRejected(
+            address("b"), "bad-name", "invalid member records skipped in a push/pull message: 1"
+        ),
         Said(1, push_pull(a.node)),
         CloseStream(1),
         MemberJoined(node("b")),

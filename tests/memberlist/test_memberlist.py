@@ -100,7 +100,11 @@ def test_fifty_members_of_one_seed_agree_as_soon_as_others() -> None:
 @pytest.mark.parametrize(
     ("changes", "error", "says"),
     [
-        ({"address": ("db.example", 1)}, ValueError, r"address must have an IP, not 'db.example'"),
+        (
+            {"address": ("db.example", 1)},
+            ValueError,
+            r"must contain an IP address, not 'db.example'",
+        ),
         ({"address": ("0.0.0.0", 1)}, ValueError, r"address is 0.0.0.0, .* pass the IP"),
         ({"address": ("10.0.0.1", 0)}, ValueError, r"address must be .* port from 1 to 65535"),
         ({"address": "10.0.0.1:7946"}, ValueError, r"address must be \(IP, port\)"),
@@ -137,7 +141,7 @@ def test_the_callers_source_of_chance_is_drawn_from_once_and_not_by_a_refusal() 
     [
         (0.0, TypeError, "seeds must be a list of addresses"),
         ("10.0.0.1:7946", TypeError, "seeds must be a list of addresses"),
-        (("10.0.0.1", 7946), TypeError, r"not one: pass \[\('10.0.0.1', 7946\)\]"),
+        (("10.0.0.1", 7946), TypeError, r"not a single address: pass \[\('10.0.0.1', 7946\)\]"),
         ([], ValueError, "seeds is empty"),
     ],
 )
@@ -229,7 +233,10 @@ def test_one_packet_cannot_ask_for_an_answer_to_each_of_its_many_pings() -> None
     assert outputs[:16] == [sent("b", ack(number)) for number in range(16)]
     assert (
         outputs[16:]
-        == [PacketRejected(address("b"), "too-many-pings", "more than 16 pings in one packet")] * 4
+        == [
+            PacketRejected(address("b"), "too-many-pings", "the packet contains more than 16 pings")
+        ]
+        * 4
     )
     assert hears(a, ping(99), ping(100), now=0.0) == [sent("b", ack(99)), sent("b", ack(100))]
 
@@ -314,7 +321,9 @@ def test_a_bad_part_does_not_harm_the_others() -> None:
     assert drain(a) == [
         sent("b", ack(1)),
         PacketRejected(address("b"), "unknown-type", "200"),
-        PacketRejected(address("b"), "bad-name", "bad-name: a name of 0 bytes"),
+        PacketRejected(
+            address("b"), "bad-name", "bad-name: a member name must have 1 to 512 bytes, not 0"
+        ),
         sent("b", ack(2)),
     ]
 

@@ -70,7 +70,7 @@ def test_ipv4_inside_ipv6_is_ipv4_and_a_zone_is_not_sent() -> None:
 
 @pytest.mark.parametrize("size", [0, 1, 3, 5, 15, 17])
 def test_an_ip_of_another_size_is_refused(size: int) -> None:
-    with pytest.raises(DecodeError, match=f"bad-address: an IP of {size} bytes"):
+    with pytest.raises(DecodeError, match=f"bad-address: .* 4 or 16 bytes, not {size}"):
         unpack_ip(bytes(size))
 
 
@@ -108,13 +108,13 @@ def test_an_address_is_read_in_every_form_that_people_type(
         ("[]", "no host"),
         ("7946", "7946 is a port without a host"),
         ("7946:1", "7946 is a port without a host"),
-        ("a:1,b:2", "not one address"),
-        ("[::1", "not an address"),
-        ("[::1]x", "not an address"),
-        ("host:x", "not a port"),
-        ("host:-1", "not a port"),
-        ("host:0", "port 0 is not within"),
-        ("host:65536", "port 65536 is not within"),
+        ("a:1,b:2", "expected a single address"),
+        ("[::1", "is invalid"),
+        ("[::1]x", "is invalid"),
+        ("host:x", "is not a number"),
+        ("host:-1", "is not a number"),
+        ("host:0", "from 1 to 65535, not 0"),
+        ("host:65536", "from 1 to 65535, not 65536"),
     ],
 )
 def test_what_is_no_address_is_refused_with_a_reason(text: str, complaint: str) -> None:

@@ -185,7 +185,7 @@ def test_a_member_that_left_rejoins_with_its_new_address() -> None:
 @pytest.mark.parametrize(
     ("wrong", "error", "words"),
     [
-        (("0.0.0.0", 7946), ValueError, "others can't reach"),
+        (("0.0.0.0", 7946), ValueError, "peers cannot reach"),
         (("db.example", 7946), ValueError, "db.example"),
         (("10.0.0.1", 0), ValueError, "port"),
     ],

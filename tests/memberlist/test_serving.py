@@ -71,13 +71,13 @@ def refusal(data: bytes, **changes: Any) -> list[Any]:
 @pytest.mark.parametrize(
     ("data", "changes", "reason", "detail"),
     [
-        (bytes([7]), {}, "unknown-type", "a stream does not carry type 7"),
+        (bytes([7]), {}, "unknown-type", "message type 7 is not valid on a stream"),
         (b"\x06\x01", {}, "malformed", None),
         (
             stream_bytes(push_pull(node("b"), state=b"123456789")),
             {"user_state_size_max": 8},
             "too-large",
-            "a user state of 9 bytes, above 8",
+            "the user state has 9 bytes; the limit is 8",
         ),
         (
             stream_bytes(push_pull(node("b"), node("c"), node("d"))),
@@ -89,20 +89,20 @@ def refusal(data: bytes, **changes: Any) -> list[Any]:
             stream_bytes(UserMessage(b"123456789")),
             {"user_message_size_max": 8},
             "too-large",
-            "a user message of 9 bytes, above 8",
+            "a user message has 9 bytes; the limit is 8",
         ),
         (
             sealed(push_pull(node("b")), label=b"dc1", reply=False),
             {},
             "label",
-            "another label",
+            "the stream's label does not match this member's label",
         ),
         (stream_bytes(push_pull(node("b"))), {"label": b"dc1"}, "label", "no label"),
         (
             sealed(push_pull(node("b")), keyring=Keyring([KEY])),
             {},
             "encrypted",
-            "the stream is encrypted and we have no key",
+            "the stream is encrypted, but this member has no encryption key",
         ),
     ],
 )
@@ -127,7 +127,7 @@ def test_limits_are_checked_before_the_body_comes() -> None:
 
     assert of(StreamRejected, drain(a)) == [
         StreamRejected(
-            1, address("b"), "too-large", "too-large: a user message of 9 bytes, above 8"
+            1, address("b"), "too-large", "too-large: a user message has 9 bytes; the limit is 8"
         )
     ]
 
@@ -364,7 +364,10 @@ def test_plain_streams_are_refused_only_where_encryption_is_required() -> None:
         (finished,) = of(JoinFinished, drain(a))
         reasons.append(finished.seeds[0].reason)
 
-    assert reasons == ["plaintext: the stream is not encrypted but must be", ""]
+    assert reasons == [
+        "plaintext: the stream is not encrypted, but this member requires encryption",
+        "",
+    ]
 
 
 def test_a_keyring_that_does_not_verify_outgoing_speaks_plainly() -> None:

@@ -329,7 +329,7 @@ def test_arguments_for_the_other_kind_of_transport_are_rejected():
         member("a").receive_datagram(b"", IP, 0.0)
     with pytest.raises(ValueError, match="receive_message"):
         member("a").stream_accepted(IP, 0.0)
-    with pytest.raises(ValueError, match="different kinds of transport"):
+    with pytest.raises(ValueError, match="must both have IP addresses, or both have none"):
         Memberlist("a", IP, Config(), known=[peer("b")], **options)
     with pytest.raises(ValueError, match="all have IP addresses"):
         Memberlist("a", None, Config(), known=[peer("b"), with_ip], **options)

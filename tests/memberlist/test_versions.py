@@ -49,7 +49,7 @@ def test_the_dead_have_no_say_but_must_fit() -> None:
 
     assert verify_protocol([alive], [alive, dead]) is None
     assert verify_protocol([alive], [alive, protocol(1, 9, 9)]) == (
-        "protocol version 9 of a member is not within 1 to 5, the range of all alive members"
+        "a member's protocol version 9 is outside the range of all alive members (1 to 5)"
     )
 
 
@@ -57,7 +57,7 @@ def test_application_versions_are_distinguished_from_the_protocol_s() -> None:
     mine, other = bytes((1, 5, 2, 2, 5, 4)), bytes((1, 5, 2, 0, 3, 0))
 
     assert verify_protocol([mine, other], [mine, other]) == (
-        "application version 4 of a member is not within 2 to 3, the range of all alive members"
+        "a member's application version 4 is outside the range of all alive members (2 to 3)"
     )
 
 

@@ -57,11 +57,11 @@ MISTAKES: dict[str, tuple[Callable[[], object], str]] = {
     ),
     "an id of bytes": (
         lambda: Raft(wrong(b"n1"), Config(), rng=Random(), now=0.0),
-        "an id must be text",
+        "a server ID must be a string",
     ),
     "bytes of a peer": (
         lambda: fresh().receive(wrong(b"x"), 0.0),
-        "decode it by `raft.codec.decode`",
+        "decode the bytes with `raft.codec.decode`",
     ),
     "no message": (
         lambda: fresh().receive(wrong(None), 0.0),
@@ -69,15 +69,15 @@ MISTAKES: dict[str, tuple[Callable[[], object], str]] = {
     ),
     "one str for voters": (
         lambda: Configuration(voters=wrong("n1")),
-        r"lists of ids, .*\['n1', 'n2'\]",
+        r"lists of server IDs, .*\['n1', 'n2'\]",
     ),
     "one str for learners": (
         lambda: Configuration(("a",), (), wrong("n1")),
-        "lists of ids",
+        "lists of server IDs",
     ),
     "no voters": (
         lambda: Configuration(voters=wrong(None)),
-        "lists of ids, .* not NoneType",
+        "lists of server IDs, .* not NoneType",
     ),
     "names for a configuration": (
         lambda: fresh().bootstrap(wrong(["n1"]), 0.0),
@@ -101,7 +101,7 @@ MISTAKES: dict[str, tuple[Callable[[], object], str]] = {
     ),
     "text for a change": (
         lambda: Change(wrong("n2")),
-        "a single change must be one such as",
+        "must be a single change, such as",
     ),
     "text for the time of a timer": (
         lambda: fresh().handle_timeout(wrong("soon")),
@@ -133,7 +133,7 @@ MISTAKES: dict[str, tuple[Callable[[], object], str]] = {
     ),
     "an output to encode": (
         lambda: encode(wrong(SendMessage(TimeoutNow("n1", "n2", 1)))),
-        "message must be one of raft.messages, not SendMessage",
+        "must be an instance of a class in raft.messages, not SendMessage",
     ),
     "text to decode": (
         lambda: decode(wrong("x")),
@@ -153,7 +153,7 @@ MISTAKES: dict[str, tuple[Callable[[], object], str]] = {
     ),
     "a path for a disk": (
         lambda: WalStorage(wrong("/var/lib/raft"), log_id=bytes(16)),
-        "disk must have the operations of `raft.wal.files.Files`, not be a str",
+        "disk must implement `raft.wal.files.Files`, but str does not",
     ),
     "text for an index": (
         lambda: fresh().compact(wrong("5"), b"", 0.0),
@@ -177,7 +177,7 @@ def test_a_wrong_type_is_refused_by_the_name_of_the_argument(mistake: str) -> No
 def test_bootstrap_without_the_server_itself_is_rejected() -> None:
     server = fresh()
 
-    with pytest.raises(ValueError, match="configuration must have n1 itself"):
+    with pytest.raises(ValueError, match="configuration must include this server, n1"):
         server.bootstrap(voters("n2", "n3"), 0.0)
 
     assert server.term == 0
@@ -210,7 +210,7 @@ def test_a_second_bootstrap_raises_an_error_with_the_remedy() -> None:
     server = fresh()
     server.bootstrap(voters("n1"), 0.0)
 
-    with pytest.raises(AlreadyBootstrapped, match="one that joins is added by `change`"):
+    with pytest.raises(AlreadyBootstrapped, match="add a new server by calling `change`"):
         server.bootstrap(voters("n1"), 0.0)
 
 

@@ -198,7 +198,7 @@ def test_an_unknown_kind_is_refused(kind: object) -> None:
 def test_unknown_elements_of_entries_are_refused() -> None:
     elements = [*msgpack.unpackb(encode_entries(SAMPLE)), 0]
 
-    with pytest.raises(DecodeError, match="wrong number of columns"):
+    with pytest.raises(DecodeError, match=r"entries have \d+ fields"):
         decode_entries(msgpack.packb(elements))
 
 
@@ -213,7 +213,7 @@ def test_a_message_without_its_last_element_is_refused(message: Message) -> None
     if isinstance(message, HeartbeatResponse):
         del elements[-2:]
 
-    with pytest.raises(DecodeError, match=r"too few|header is missing") as refused:
+    with pytest.raises(DecodeError, match=r"expected at least|header is missing") as refused:
         decode(msgpack.packb(elements))
     assert refused.value.reason == "malformed"
 
@@ -265,7 +265,7 @@ def test_a_priority_has_a_range(value: int) -> None:
     elements = elements_of(RequestPreVote(*HEAD, 5, 4))
     elements[-1] = value
 
-    with pytest.raises(DecodeError, match="not a priority"):
+    with pytest.raises(DecodeError, match="a priority field"):
         decode(msgpack.packb(elements))
 
 

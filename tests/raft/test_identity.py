@@ -133,7 +133,7 @@ def test_a_configuration_travels_whole_and_in_version_1(message, holder):
     assert (whole.cluster_id, whole.removed) == ("blue", ("y", "x"))
     assert msgpack.unpackb(portable.encode()) == [1, ["a", "b"], [], [], [], [], False]
     elements[-1] = elements[-1].replace(b"\xa1b", b"\xa1c")
-    with pytest.raises(DecodeError, match="different configurations"):
+    with pytest.raises(DecodeError, match="extended configurations do not match"):
         decode(msgpack.packb(elements))
 
 

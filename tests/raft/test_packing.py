@@ -64,7 +64,7 @@ def test_byte_strings_survive_their_column(strings: list[bytes]) -> None:
 
 @pytest.mark.parametrize("column", [b"1234567", "12345678", None, 8, [1]])
 def test_what_is_no_column_of_numbers_is_refused(column: bytes) -> None:
-    with pytest.raises(ValueError, match="not a column of numbers"):
+    with pytest.raises(ValueError, match="a packed list of integers"):
         unpack_numbers(column)
 
 
@@ -73,7 +73,7 @@ def test_what_is_no_column_of_numbers_is_refused(column: bytes) -> None:
     [(b"\1\0\0", b"x"), ("\1\0\0\0", b"x"), (b"\1\0\0\0", "x"), (None, b""), (b"", None)],
 )
 def test_what_is_no_column_of_strings_is_refused(lengths: bytes, blob: bytes) -> None:
-    with pytest.raises(ValueError, match="not a column of byte strings"):
+    with pytest.raises(ValueError, match="a packed list of byte strings"):
         unpack_strings(lengths, blob)
 
 
@@ -81,7 +81,7 @@ def test_what_is_no_column_of_strings_is_refused(lengths: bytes, blob: bytes) ->
     "sizes", [(), (4,), (6,), (2, 2), (3, 3), (0xFFFFFFFF,), (0xFFFFFFFF, 6, 0xFFFFFFFF)]
 )
 def test_lengths_that_do_not_add_up_are_refused(sizes: tuple[int, ...]) -> None:
-    with pytest.raises(ValueError, match="the lengths do not match the blob"):
+    with pytest.raises(ValueError, match="do not add up to the size"):
         unpack_strings(struct.pack(f"<{len(sizes)}I", *sizes), b"12345")
 
 
@@ -123,36 +123,36 @@ def replaced(column: int, value: object) -> list[object]:
 @pytest.mark.parametrize(
     ("column", "value", "reason"),
     [
-        (0, 0, "a first index out of range"),
-        (0, -1, "a first index out of range"),
-        (0, INDEX_MAX - 4, "a first index out of range"),
-        (0, True, "a first index out of range"),
-        (0, None, "a first index out of range"),
-        (0, b"7", "a first index out of range"),
-        (0, 8, "the terms do not match the entries"),
-        (1, b"", "the terms do not match the entries"),
-        (1, pack_numbers([8, 2, 10, 5]), "the terms do not match the entries"),
-        (1, pack_numbers([7, 2, 12, 5]), "the terms do not match the entries"),
-        (1, pack_numbers([7, 0, 10, 5]), "a term out of range"),
-        (1, pack_numbers([7, 5, 10, 2]), "a term out of range"),
-        (1, pack_numbers([7, 2, 10, TERM_MAX + 1]), "a term out of range"),
-        (1, pack_numbers([7, 2, 10, 2]), "terms out of order"),
-        (1, pack_numbers([7, 2, 10, 9, 10, 10]), "terms out of order"),
-        (1, pack_numbers([7, 2, 10, 9, 11, 8, 11, 10]), "terms out of order"),
+        (0, 0, "the first index of the packed entries"),
+        (0, -1, "the first index of the packed entries"),
+        (0, INDEX_MAX - 4, "the first index of the packed entries"),
+        (0, True, "the first index of the packed entries"),
+        (0, None, "the first index of the packed entries"),
+        (0, b"7", "the first index of the packed entries"),
+        (0, 8, "do not match their index range"),
+        (1, b"", "do not match their index range"),
+        (1, pack_numbers([8, 2, 10, 5]), "do not match their index range"),
+        (1, pack_numbers([7, 2, 12, 5]), "do not match their index range"),
+        (1, pack_numbers([7, 0, 10, 5]), "entries is out of range"),
+        (1, pack_numbers([7, 5, 10, 2]), "entries is out of range"),
+        (1, pack_numbers([7, 2, 10, TERM_MAX + 1]), "entries is out of range"),
+        (1, pack_numbers([7, 2, 10, 2]), "are out of order"),
+        (1, pack_numbers([7, 2, 10, 9, 10, 10]), "are out of order"),
+        (1, pack_numbers([7, 2, 10, 9, 11, 8, 11, 10]), "are out of order"),
         (1, pack_numbers([7]), "argument 2 is shorter"),
-        (1, b"123", "not a column of numbers"),
-        (1, 7, "not a column of numbers"),
-        (2, b"", "do not match the blob"),
-        (4, b"123", "not a column of numbers"),
-        (4, None, "not a column of numbers"),
-        (4, pack_numbers([6]), "a mark outside the range of entries"),
-        (4, pack_numbers([12]), "a mark outside the range of entries"),
-        (4, pack_numbers([8]), "an empty entry with a payload"),
-        (4, pack_numbers([9]), "two marks of one entry"),
-        (5, pack_numbers([]), "configurations without positions"),
-        (5, pack_numbers([9, 10]), "configurations without positions"),
-        (7, b"x", "do not match the blob"),
-        (7, bytes(len(CONFIGURATION.encode())), "not an encoded configuration"),
+        (1, b"123", "a packed list of integers"),
+        (1, 7, "a packed list of integers"),
+        (2, b"", "do not add up to the size"),
+        (4, b"123", "a packed list of integers"),
+        (4, None, "a packed list of integers"),
+        (4, pack_numbers([6]), "is outside the range"),
+        (4, pack_numbers([12]), "is outside the range"),
+        (4, pack_numbers([8]), "marked as empty has a payload"),
+        (4, pack_numbers([9]), "an index is listed twice"),
+        (5, pack_numbers([]), "different numbers of configurations"),
+        (5, pack_numbers([9, 10]), "different numbers of configurations"),
+        (7, b"x", "do not add up to the size"),
+        (7, bytes(len(CONFIGURATION.encode())), "the encoded configuration"),
     ],
 )
 def test_what_is_no_entries_is_refused(column: int, value: object, reason: str) -> None:
@@ -169,15 +169,15 @@ def test_what_is_no_entries_is_refused(column: int, value: object, reason: str) 
     ],
 )
 def test_no_entries_have_neither_terms_nor_marks(columns: Columns) -> None:
-    with pytest.raises(ValueError, match="terms or marks without entries"):
+    with pytest.raises(ValueError, match="but no payloads"):
         unpack_entries(columns)
 
 
 def test_configurations_without_indexes_are_refused() -> None:
     columns = [*pack_entries(Entries(1, ((1, 1),), (b"x",)))]
     for lengths, blob, reason in (
-        (b"\0\0\0\0", b"", "configurations without positions"),
-        (b"", b"x", "do not match the blob"),
+        (b"\0\0\0\0", b"", "different numbers of configurations"),
+        (b"", b"x", "do not add up to the size"),
     ):
         with pytest.raises(ValueError, match=reason):
             unpack_entries([*columns[:6], lengths, blob])
@@ -186,11 +186,11 @@ def test_configurations_without_indexes_are_refused() -> None:
 def test_empty_columns_of_another_type_are_refused() -> None:
     columns = [*pack_entries(Entries(1, ((1, 1),), (b"x",)))]
 
-    with pytest.raises(ValueError, match="not a column of numbers"):
+    with pytest.raises(ValueError, match="a packed list of integers"):
         unpack_entries([*columns[:4], None, b"", b"", b""])
 
 
 @pytest.mark.parametrize("count", [0, 3, 7, 9])
 def test_another_number_of_columns_is_refused(count: int) -> None:
-    with pytest.raises(ValueError, match=r"wrong number of columns|not enough values"):
+    with pytest.raises(ValueError, match=r"entries have \d+ fields|not enough values"):
         unpack_entries([b""] * count)

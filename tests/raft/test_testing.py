@@ -73,7 +73,7 @@ def test_failure_to_elect_a_leader_is_reported() -> None:
     cluster.partition(["n1"], ["n2"], ["n3"])
     cluster.run(3.0)
 
-    with pytest.raises(InvariantBroken, match="no leader after 5"):
+    with pytest.raises(InvariantBroken, match="was not elected within 5"):
         cluster.elect(within=5.0)
 
 
@@ -603,7 +603,7 @@ def test_an_application_that_differs_is_found() -> None:
     cluster = founded(application=make)
     cluster.propose(b"x", b"y", b"z")
 
-    with pytest.raises(InvariantBroken, match="state differs"):
+    with pytest.raises(InvariantBroken, match=r"state at index \d+ differs"):
         cluster.run(1.0)
 
 
@@ -656,7 +656,7 @@ def test_a_call_to_a_crashed_server_raises_an_error_with_the_remedy() -> None:
     cluster = founded()
     cluster.crash("n2")
 
-    with pytest.raises(ValueError, match="n2 is not running: it crashed; restart it first"):
+    with pytest.raises(ValueError, match="n2 has crashed: call `restart` first"):
         cluster.call("n2", "read")
 
 
@@ -677,11 +677,11 @@ def test_a_misspelt_input_is_refused_with_the_nearest() -> None:
         (lambda cluster: cluster.conditions(latency=0.1), "latency must be .minimum, max"),
         (lambda cluster: cluster.events("Failed"), "kind must be the class of the events"),
         (lambda cluster: cluster.events(str, at="n9"), "no node is named 'n9'"),
-        (lambda cluster: cluster.call("n1", "role"), "it is an attribute"),
-        (lambda cluster: cluster.committed(cluster.propose(b"x")), "log_id must be one"),
+        (lambda cluster: cluster.call("n1", "role"), "is an attribute"),
+        (lambda cluster: cluster.committed(cluster.propose(b"x")), "log_id must be a LogId"),
         (lambda cluster: cluster.set_clock("n1", 0), "rate must be above 0"),
         (lambda cluster: cluster.set_sync("n1", 0.1), "sync must be .minimum, max"),
-        (lambda cluster: play(cast("Any", ["n1"]), cluster), "not a step such as Crash"),
+        (lambda cluster: play(cast("Any", ["n1"]), cluster), "expected a step, such as Crash"),
         (lambda cluster: play([Call("n9", "read")], cluster), "no node is named 'n9'"),
     ],
 )

@@ -180,7 +180,7 @@ def test_an_answer_after_the_deadline_is_refused() -> None:
 def test_an_answer_to_nothing_is_refused() -> None:
     a = machine("a")
 
-    with pytest.raises(UnknownQuery, match="query 9 can't be answered: unknown"):
+    with pytest.raises(UnknownQuery, match="cannot respond to query 9: unknown"):
         a.respond(9, b"", 0.0)
 
 

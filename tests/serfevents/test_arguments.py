@@ -70,7 +70,7 @@ def test_an_argument_of_another_class_is_named(arguments: dict[str, Any], compla
 def test_a_refused_machine_draws_nothing() -> None:
     rng = Random(1)
 
-    with pytest.raises(ValueError, match="others can't reach"):
+    with pytest.raises(ValueError, match="peers cannot reach"):
         SerfEvents("a", ("0.0.0.0", 7946), rng=rng, now=0.0)
 
     assert rng.getstate() == Random(1).getstate()

@@ -72,7 +72,11 @@ def test_a_time_far_ahead_is_rejected() -> None:
 
     assert a.clock.time == 12
     assert list(a.outputs) == [
-        PayloadRejected("b", "ltime-too-far", "Lamport time 12, local clock 1")
+        PayloadRejected(
+            "b",
+            "ltime-too-far",
+            "the message's Lamport time 12 is too far ahead of the local clock (1)",
+        )
     ]
 
 

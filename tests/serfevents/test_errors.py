@@ -19,10 +19,13 @@ from serfevents import (
     [
         (DecodeError("malformed"), "malformed"),
         (DecodeError("malformed", "cut off"), "malformed: cut off"),
-        (PayloadTooLarge("query", 9, 8), "a query of 9 bytes exceeds the limit of 8"),
+        (
+            PayloadTooLarge("query", 9, 8),
+            "the size of the query is 9 bytes, which exceeds the limit of 8",
+        ),
         (QueueFull("intents", 8), "the queue of intents is full: its limit is 8"),
-        (UnknownQuery(7, "expired"), "query 7 can't be answered: expired"),
-        (UnsupportedVersion("a query", 4), "a query needs protocol version 4"),
+        (UnknownQuery(7, "expired"), "cannot respond to query 7: expired"),
+        (UnsupportedVersion("a query", 4), "a query needs Serf protocol version 4 or later"),
         (RotationRunning("one runs"), "one runs"),
         (NotRunning("it is over"), "it is over"),
     ],

@@ -19,5 +19,5 @@ def test_it_is_standard_base64(key: bytes) -> None:
 
 @pytest.mark.parametrize("text", ["a", "ab", "abc", "ab=c", "a===", "!aaa", "====", "AB==", "AAB="])
 def test_what_is_none_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match="not base64"):
+    with pytest.raises(ValueError, match="not valid base64"):
         decode_key(text)

@@ -163,7 +163,7 @@ def test_queries_are_refused_while_too_many_wait_to_be_sent() -> None:
 def test_versions_before_4_have_no_queries() -> None:
     a = machine("a", protocol_version=3)
 
-    with pytest.raises(UnsupportedVersion, match="needs protocol version 4"):
+    with pytest.raises(UnsupportedVersion, match="needs Serf protocol version 4"):
         a.query("load", b"", 0.0)
     with pytest.raises(UnsupportedVersion):
         a.list_keys(0.0)
@@ -289,7 +289,9 @@ def test_an_answer_to_nothing_is_rejected() -> None:
 
     hears(a, answer(query(ltime=ours.ltime, id=ours.id ^ 1), "b"))
 
-    assert drain(a) == [PayloadRejected(address("b"), "unknown-query", "a response from 'b'")]
+    assert drain(a) == [
+        PayloadRejected(address("b"), "unknown-query", "'b' responded to an unknown query")
+    ]
 
 
 def test_an_ack_that_nobody_asked_for_is_rejected() -> None:

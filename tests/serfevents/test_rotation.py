@@ -163,7 +163,7 @@ def test_a_key_is_not_used_before_everybody_shows_it() -> None:
     stopped = cluster.events[-1]
     assert isinstance(stopped, RotationStopped)
     assert stopped.rotation == Rotation(NEW, Stage.VERIFY_INSTALLED)
-    assert stopped.reason == "0/3 members show the new key"
+    assert stopped.reason == "only 0/3 members report the new key as installed"
 
 
 def test_an_old_key_is_not_removed_while_somebody_uses_it() -> None:
@@ -175,7 +175,7 @@ def test_an_old_key_is_not_removed_while_somebody_uses_it() -> None:
 
     stopped = cluster.events[-1]
     assert isinstance(stopped, RotationStopped)
-    assert stopped.reason == "0/3 members show the new key as primary"
+    assert stopped.reason == "only 0/3 members report the new key as primary"
 
 
 def test_a_key_that_came_back_is_noticed() -> None:

@@ -202,7 +202,7 @@ def test_only_bytes_are_taken() -> None:
         ("set_tags", (["role"], 0.0), {}, "tags must be a mapping of str to str"),
         ("query", ("q", b"", 0.0), {"tags": None}, "tags must be a mapping of str to str"),
         ("query", ("q", b"", 0.0), {"nodes": "n1"}, "nodes must be a list of names"),
-        ("query", ("q", b"", 0.0), {"nodes": [b"n1"]}, "each of nodes must be a string"),
+        ("query", ("q", b"", 0.0), {"nodes": [b"n1"]}, "each element of nodes must be a string"),
         ("query", ("q", b"", 0.0), {"timeout": "5s"}, "timeout must be a number of seconds"),
         ("query", ("q", b"", 0.0), {"relay_factor": -1}, "relay_factor must be"),
         ("member", (b"a",), {}, "name must be a string"),

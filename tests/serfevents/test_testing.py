@@ -138,7 +138,7 @@ def test_drop_rules_survive_a_restart_until_they_are_changed() -> None:
     made.fire("n1", "deploy", b"v1")
     made.exchange("n1", "n3")
     made.run(5.0)
-    with pytest.raises(InvariantBroken, match=r"delivery: .*n3 did not get") as caught:
+    with pytest.raises(InvariantBroken, match=r"delivery: .*n3 did not receive") as caught:
         made.check_delivery()
     assert caught.value.rule == "delivery"
 
@@ -257,7 +257,7 @@ def test_membership_reports_what_notify_specifies() -> None:
 
     assert made.beliefs("n1") == dict.fromkeys(["n1", "n2", "n3"], "alive")
     assert made.beliefs("n3") == {"n3": "alive", "n2": "alive"}
-    with pytest.raises(InvariantBroken, match="at n2 the status of n1 is unknown"):
+    with pytest.raises(InvariantBroken, match="n2 has an unexpected status for n1: unknown"):
         made.check_convergence(["n2", "n1"])
 
     made.settle()
@@ -323,7 +323,7 @@ def test_a_join_that_reaches_no_seed_fails() -> None:
 def test_a_crash_is_known_once_membership_says_so() -> None:
     made = cluster(3)
     made.crash("n3")
-    assert made.disagreement() == "at n1 the status of n3 is alive"
+    assert made.disagreement() == "n1 has an unexpected status for n3: alive"
 
     made.settle()
 
@@ -539,7 +539,7 @@ def test_calls_to_a_crashed_member_or_an_unknown_input_are_rejected() -> None:
     made = cluster()
     made.crash("n2")
 
-    with pytest.raises(ValueError, match="n2 is not running: it crashed; restart it first"):
+    with pytest.raises(ValueError, match="n2 has crashed: call `restart` first"):
         made.call("n2", "leave")
     with pytest.raises(AttributeError, match=r"has no input 'leaf'; did you mean 'leave'\?"):
         made.call("n1", "leaf")
@@ -554,7 +554,7 @@ def test_calls_to_a_crashed_member_or_an_unknown_input_are_rejected() -> None:
         (lambda made: made.conditions(loss=50), "loss must be a probability"),
         (lambda made: made.conditions(latency=0.1), "latency must be .minimum, max"),
         (lambda made: made.events("UserEventReceived"), "kind must be the class of the events"),
-        (lambda made: made.call("n1", "members"), "it is an attribute"),
+        (lambda made: made.call("n1", "members"), "is an attribute"),
         (lambda made: Cluster(seed=cast("Any", None)), "seed must be a number"),
     ],
 )

@@ -123,7 +123,7 @@ def test_the_clock_is_ahead_of_all_that_was_reported() -> None:
     checks.stepped("a", Fake((1, 6, 1)), 0.0)
 
     checks.saw("a", UserEventReceived(6, "deploy", b"v1", coalesce=True))
-    with pytest.raises(InvariantBroken, match="clock: a is at 6 after event 6"):
+    with pytest.raises(InvariantBroken, match=r"clock: a's event clock is 6, .* Lamport time 6"):
         checks.stepped("a", Fake((1, 6, 1)), 0.0)
 
 
@@ -141,7 +141,7 @@ def test_an_input_has_no_flood_of_outputs() -> None:
 
     for _ in range(206):
         checks.saw("a", Left())
-    with pytest.raises(InvariantBroken, match="bounded: a produced 206"):
+    with pytest.raises(InvariantBroken, match=r"bounded: a produced too many .*: 206"):
         checks.stepped("a", Fake(), 0.0)
 
 

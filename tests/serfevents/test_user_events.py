@@ -146,7 +146,7 @@ def test_an_event_older_than_the_buffer_is_too_old() -> None:
     assert drain(a) == [
         Told(event("still", 6)),
         received("still", 6),
-        rejected("event-too-old", "late of Lamport time 5"),
+        rejected("event-too-old", "dropped the user event late with Lamport time 5"),
     ]
     assert a.stats.rejected == {"event-too-old": 1}
 
@@ -165,7 +165,7 @@ def test_an_event_above_all_limits_is_not_accepted() -> None:
 
     hears(a, event("x", 1, bytes(9216)))
 
-    assert drain(a) == [rejected("too-large", "a user event of 9217 bytes")]
+    assert drain(a) == [rejected("too-large", "the user event has 9217 bytes; the limit is 9216")]
 
 
 def test_a_time_far_ahead_is_not_accepted() -> None:
@@ -174,7 +174,10 @@ def test_a_time_far_ahead_is_not_accepted() -> None:
     hears(a, event("x", 1002), event("x", 1001))
 
     assert drain(a) == [
-        rejected("ltime-too-far", "Lamport time 1002, local clock 1"),
+        rejected(
+            "ltime-too-far",
+            "the message's Lamport time 1002 is too far ahead of the local clock (1)",
+        ),
         Told(event("x", 1001)),
         received("x", 1001),
     ]
@@ -298,7 +301,7 @@ def test_a_join_that_ignores_old_events_reports_none_of_them() -> None:
     hears(a, event("z", 7), event("new", 8))
 
     assert drain(a) == [
-        rejected("event-too-old", "z of Lamport time 7"),
+        rejected("event-too-old", "dropped the user event z with Lamport time 7"),
         Told(event("new", 8)),
         received("new", 8),
     ]
@@ -321,7 +324,10 @@ def test_a_hostile_replay_stops_at_the_first_rejected_event() -> None:
 
     assert drain(a) == [
         received("x", 1),
-        rejected("ltime-too-far", "Lamport time 5000, local clock 2"),
+        rejected(
+            "ltime-too-far",
+            "the message's Lamport time 5000 is too far ahead of the local clock (2)",
+        ),
     ]
 
 

@@ -160,7 +160,7 @@ def test_a_signal_while_joining_ends_it_too() -> None:
         (("--members", "many"), "'many' is not a number from 1 to 100"),
         (("--join", "host:x"), "not a port: 'x'"),
         (("--join", ""), "no host in ''"),
-        (("--join", "host:99999"), "port 99999 is not within"),
+        (("--join", "host:99999"), "the port must be from 1 to 65535, not 99999"),
         (("--key", "a!"), "is not base64"),
         (("--key", "AAAA"), "the encryption key has 3 bytes"),
         (("--duration", "-1"), "'-1' is not a positive number of seconds"),

@@ -397,7 +397,7 @@ def test_a_taken_port_is_an_error_that_names_it_and_its_cause() -> None:
     [
         ({"join": "db.internal"}, r"join takes a list.*\['db.internal'\]"),
         ({"join": None}, "join takes a list of addresses, not None"),
-        ({"join": ["db:port"]}, "not a port"),
+        ({"join": ["db:port"]}, "is not a number"),
         ({"join": [("db", "7946")]}, r"join takes strings such as .*, not \('db', '7946'\)"),
         ({"tags": ["web"]}, "tags must be a mapping of str to str"),
         ({"tags": {"port": 80}}, "tags must be a mapping of str to str, not 'port': 80"),

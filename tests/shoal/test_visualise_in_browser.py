@@ -173,7 +173,7 @@ def test_the_page_of_a_failure_opens_where_the_invariant_broke(
     chromium.open(path.as_uri())
 
     assert chromium.ask("!document.getElementById('broken').hidden")
-    assert "its snapshot forgets" in chromium.ask("document.getElementById('broken').textContent")
+    assert "its snapshot omits" in chromium.ask("document.getElementById('broken').textContent")
     chromium.press("Home")
     assert chromium.ask("document.getElementById('broken').hidden")
 

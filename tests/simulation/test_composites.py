@@ -155,5 +155,5 @@ def play_drifting() -> None:
 
 
 def test_an_application_that_answers_otherwise_after_a_snapshot_is_found() -> None:
-    with pytest.raises(InvariantBroken, match="not deterministic, or its snapshot forgets"):
+    with pytest.raises(InvariantBroken, match="not deterministic, or its snapshot omits"):
         play_drifting()

@@ -76,7 +76,7 @@ def test_bad_memory_is_refused_and_changes_nothing(
 
 @pytest.mark.parametrize("age", [-1.0, float("nan"), float("inf")])
 def test_an_age_that_is_none_is_refused(age: float) -> None:
-    with pytest.raises(ValueError, match="age is"):
+    with pytest.raises(ValueError, match="age must be"):
         client().restore(Memory(at()), age=age)
 
 
@@ -123,5 +123,5 @@ def test_what_a_later_release_adds_is_passed_over_until_it_makes_a_new_version()
 
 @pytest.mark.parametrize("version", [0, -1, "1", 1.0, True, None])
 def test_a_version_is_a_number_from_1_on(version: object) -> None:
-    with pytest.raises(DecodeError, match="Version is"):
+    with pytest.raises(DecodeError, match="Version must be"):
         Memory.from_json(Memory(at()).to_json() | {"Version": version})

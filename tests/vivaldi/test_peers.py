@@ -65,7 +65,7 @@ def test_the_nearest_have_coordinates() -> None:
     assert names(peers.nearest(HERE)) == ["near"]
     assert names(peers.nearest(HERE, 5)) == ["near", "far"]
     assert peers.nearest(HERE, 0) == []
-    with pytest.raises(ValueError, match="count is -1"):
+    with pytest.raises(ValueError, match="count must be at least 0, not -1"):
         peers.nearest(HERE, -1)
 
 
@@ -143,5 +143,5 @@ def test_a_peer_must_be_given_by_its_name() -> None:
 
     with pytest.raises(TypeError, match="list of names"):
         peers.rank(origin, "web1")
-    with pytest.raises(TypeError, match="by its name"):
+    with pytest.raises(TypeError, match="name must be a string"):
         peers.rank(origin, [member])

@@ -53,11 +53,11 @@ def test_less_than_the_minimum_is_never_worth_it() -> None:
 
 @pytest.mark.parametrize("share", [0.0, -1.0, float("nan"), float("inf")])
 def test_a_bad_share_is_refused(share: float) -> None:
-    with pytest.raises(ValueError, match="share is"):
+    with pytest.raises(ValueError, match="share must be"):
         Publisher(share=share)
 
 
 @pytest.mark.parametrize("minimum", [-1e-6, float("nan"), float("inf")])
 def test_a_bad_minimum_is_refused(minimum: float) -> None:
-    with pytest.raises(ValueError, match="distance_min is"):
+    with pytest.raises(ValueError, match="distance_min must be"):
         Publisher(distance_min=minimum)

@@ -191,7 +191,7 @@ def test_mesh_and_peering_fall_back_to_operator() -> None:
 
 
 def test_an_unknown_resource_is_a_mistake() -> None:
-    with pytest.raises(ValueError, match="no resource is called 'kye'"):
+    with pytest.raises(ValueError, match="unknown ACL resource type 'kye'"):
         authorizer().decide("kye", "a", READ)
 
 

@@ -108,24 +108,34 @@ def test_rules_of_one_label_are_all_kept() -> None:
 @pytest.mark.parametrize(
     ("text", "line", "column", "reason"),
     [
-        ('kye "a" { policy = "read" }', 1, 1, "no rule is called 'kye'"),
-        ('\n\n  kye "a" { policy = "read" }', 3, 3, "no rule is called 'kye'"),
-        ('operator_prefix "a" { policy = "read" }', 1, 1, "no rule is called 'operator_prefix'"),
-        ('key "a" { policy = "sudo" }', 1, 11, "policy is not one of deny, read, list, write"),
-        ('key "a" { policy = {} }', 1, 11, "policy is not one of deny, read, list, write"),
-        ('operator = ""', 1, 1, "operator is not one of deny, read, list, write"),
-        ('key "a" { polcy = "read" }', 1, 11, "a rule of key has no field 'polcy'"),
-        ('key "a" { intentions = "read" }', 1, 11, "a rule of key has no field 'intentions'"),
-        ('key "a" { policy = "read" policy = "deny" }', 1, 27, "policy is given twice"),
-        ('key "a" { }', 1, 5, "the rule for 'a' has no policy"),
-        ('node "a" { policy = "list" }', 1, 6, "list is a level of keys, not of node"),
-        ('key "a" "b" { policy = "read" }', 1, 9, "a rule of key has no field 'b'"),
+        ('kye "a" { policy = "read" }', 1, 1, "unknown rule type 'kye'"),
+        ('\n\n  kye "a" { policy = "read" }', 3, 3, "unknown rule type 'kye'"),
+        ('operator_prefix "a" { policy = "read" }', 1, 1, "unknown rule type 'operator_prefix'"),
+        ('key "a" { policy = "sudo" }', 1, 11, "policy must be one of deny, read, list, write"),
+        ('key "a" { policy = {} }', 1, 11, "policy must be one of deny, read, list, write"),
+        ('operator = ""', 1, 1, "operator must be one of deny, read, list, write"),
+        ('key "a" { polcy = "read" }', 1, 11, "unknown field 'polcy' in a rule of type key"),
+        (
+            'key "a" { intentions = "read" }',
+            1,
+            11,
+            "unknown field 'intentions' in a rule of type key",
+        ),
+        ('key "a" { policy = "read" policy = "deny" }', 1, 27, "the field policy is given twice"),
+        ('key "a" { }', 1, 5, "the rule for 'a' has no policy field"),
+        (
+            'node "a" { policy = "list" }',
+            1,
+            6,
+            "the level list is valid only for keys, not for node",
+        ),
+        ('key "a" "b" { policy = "read" }', 1, 9, "unknown field 'b' in a rule of type key"),
         ('key = "a"', 1, 1, "'key' must be an object"),
         ('key { "a" = "read" }', 1, 7, "'a' must be an object"),
         ('key "a" = { policy = "read" }', 1, 9, "'{' is missing"),
         ('key "a" { policy = "read"', 1, 26, "'}' is missing"),
         ('key "a" { policy = read }', 1, 20, "neither a text in quotes nor another value"),
-        ('key "a" { policy = 1 }', 1, 11, "policy is not one of deny, read, list, write"),
+        ('key "a" { policy = 1 }', 1, 11, "policy must be one of deny, read, list, write"),
         ('key "a" { = "read" }', 1, 11, "a name is missing"),
         ('key "a', 1, 5, "a string is missing, or does not end in its line"),
         ('key "a\n" { policy = "read" }', 1, 5, "a string is missing, or does not end in its line"),
@@ -162,7 +172,7 @@ def test_a_refusal_reports_what_is_wrong_and_where(
 
 
 def test_as_many_objects_as_allowed_are_read() -> None:
-    with pytest.raises(RulesError, match="a rule of key has no field"):
+    with pytest.raises(RulesError, match="unknown field"):
         parse_rules("key " + "{ a " * (DEPTH_MAX - 1) + "{" + "}" * DEPTH_MAX)
 
 
@@ -192,7 +202,7 @@ def test_of_legacy_rules_for_one_label_the_last_one_holds() -> None:
 
 @pytest.mark.parametrize("name", ["key_prefix", "acl", "mesh", "peering", "identity"])
 def test_what_came_later_is_no_legacy_rule(name: str) -> None:
-    with pytest.raises(RulesError, match=f"no rule is called '{name}'"):
+    with pytest.raises(RulesError, match=f"unknown rule type '{name}'"):
         parse_rules(f'{name} = "read"', legacy=True)
 
 

@@ -68,7 +68,7 @@ def test_a_built_in_policy_is_no_entry(name: str) -> None:
 
 
 def test_a_type_is_one_of_two() -> None:
-    with pytest.raises(ValueError, match="the type is 'admin'"):
+    with pytest.raises(ValueError, match="'management', not 'admin'"):
         legacy_token("a", type="admin")
 
 

@@ -51,12 +51,12 @@ def test_the_number_of_a_level_will_do() -> None:
 @pytest.mark.parametrize(
     ("make", "reason"),
     [
-        (lambda: Rule("kye", "a"), "no resource is called 'kye'"),
-        (lambda: Rule("acl", "a"), "acl has no labels"),
-        (lambda: Rule("operator", prefix=True), "operator has no labels"),
-        (lambda: Rule("session", "a", Level.LIST), "list is a level of keys"),
-        (lambda: Rule("key", "a", intentions=Level.READ), "belong to services"),
-        (lambda: Rule("service", "a", intentions=Level.LIST), "intentions are"),
+        (lambda: Rule("kye", "a"), "unknown ACL resource type 'kye'"),
+        (lambda: Rule("acl", "a"), "acl cannot have a label or a prefix"),
+        (lambda: Rule("operator", prefix=True), "operator cannot have a label or a prefix"),
+        (lambda: Rule("session", "a", Level.LIST), "valid only for keys"),
+        (lambda: Rule("key", "a", intentions=Level.READ), "only in a service rule"),
+        (lambda: Rule("service", "a", intentions=Level.LIST), "intentions must be"),
         (lambda: Rule("key", "a", 4), "4 is not a valid Level"),
         (lambda: Rule("key", "x" * (LABEL_SIZE_MAX + 1)), "label has a size of 4097"),
         (lambda: Rule("key", "ä" * LABEL_SIZE_MAX), "label has a size of 8192"),
@@ -69,8 +69,8 @@ def test_the_number_of_a_level_will_do() -> None:
         (lambda: Role("a", ("b",) * (LINKS_MAX + 1)), "policies has 1001 names"),
         (lambda: Token(""), "accessor is empty"),
         (lambda: Token("a", "x" * (NAME_SIZE_MAX + 1)), "secret has a size of 257"),
-        (lambda: Token("a", expires=-1), "expires is -1"),
-        (lambda: Token("a", expires=1 << 63), "expires is 9223372036854775808"),
+        (lambda: Token("a", expires=-1), "expires must be from 0 to .*, not -1"),
+        (lambda: Token("a", expires=1 << 63), "expires must be .*, not 9223372036854775808"),
     ],
 )
 def test_what_breaks_a_limit_is_refused(make: Callable[[], object], reason: str) -> None:
@@ -86,9 +86,9 @@ def test_what_breaks_a_limit_is_refused(make: Callable[[], object], reason: str)
         (lambda: Policy("a", ("key",)), "rules holds str"),  # type: ignore[arg-type]
         (lambda: Role("a", "name"), "policies is str"),  # type: ignore[arg-type]
         (lambda: Token("a", roles=(1,)), "roles is int"),  # type: ignore[arg-type]
-        (lambda: Token("a", management=1), "management is int"),  # type: ignore[arg-type]
-        (lambda: Token("a", expires=1.5), "expires is float"),  # type: ignore[arg-type]
-        (lambda: Rule("key", "a", prefix=1), "prefix is int"),  # type: ignore[arg-type]
+        (lambda: Token("a", management=1), "must be a bool, not int"),  # type: ignore[arg-type]
+        (lambda: Token("a", expires=1.5), "must be an int, not float"),  # type: ignore[arg-type]
+        (lambda: Rule("key", "a", prefix=1), "must be a bool, not int"),  # type: ignore[arg-type]
     ],
 )
 def test_what_is_of_another_type_is_refused(make: Callable[[], object], reason: str) -> None:

@@ -123,17 +123,17 @@ def test_bytes_of_this_version_are_read() -> None:
     ("command", "reason"),
     [
         (Put(5), r"Put\.key must be str, not int"),  # type: ignore[arg-type]
-        (Put("a", "b"), r"Put\.value must be bytes, not str: encode it first"),  # type: ignore[arg-type]
+        (Put("a", "b"), r"Put\.value must be bytes, not str: encode the string first"),  # type: ignore[arg-type]
         (Put("a", cas=KEEP), r"Put\.cas must be int or None, not KEEP"),  # type: ignore[arg-type]
         (Put("a", cas=True), r"Put\.cas must be int or None, not bool"),
         (Get("a", 1.5), r"Get\.revision must be int or None, not float"),  # type: ignore[arg-type]
         (Touch(["a"]), r"Touch\.keys must be tuple, not list"),  # type: ignore[arg-type]
-        (Touch((b"a",)), r"Touch\.keys cannot hold b'a'"),  # type: ignore[arg-type]
-        (Txn(then=(Noop(),)), r"Txn\.then cannot hold Noop\(\)"),  # type: ignore[arg-type]
-        (Txn(then=(5,)), r"Txn\.then cannot hold 5"),  # type: ignore[arg-type]
-        (Txn(when=(Get("a"),)), r"Txn\.when cannot hold Get"),  # type: ignore[arg-type]
-        (Unknown("x"), "Unknown is not a command that can be written"),
-        ("x", "str is not a command that can be written"),
+        (Touch((b"a",)), r"Touch\.keys contains .*: b'a'"),  # type: ignore[arg-type]
+        (Txn(then=(Noop(),)), r"Txn\.then contains .*: Noop\(\)"),  # type: ignore[arg-type]
+        (Txn(then=(5,)), r"Txn\.then contains .*: 5"),  # type: ignore[arg-type]
+        (Txn(when=(Get("a"),)), r"Txn\.when contains .*: Get"),  # type: ignore[arg-type]
+        (Unknown("x"), "cannot encode Unknown as a command"),
+        ("x", "cannot encode str as a command"),
     ],
     ids=repr,
 )
@@ -172,7 +172,7 @@ def test_a_number_beyond_64_bits_cannot_be_written() -> None:
 @pytest.mark.parametrize(
     ("result", "reason"),
     [
-        (Noop(), "Noop is not a result"),
+        (Noop(), "cannot encode Noop as a result"),
         (TxnOk(True, (Noop(),)), "Noop cannot stand in a list of results"),  # type: ignore[arg-type]
         (PutOk((1, 2, 3), None, True), "a record cannot have fields"),  # type: ignore[arg-type]
         (RangeOk(((1,),), 1, None, False, 1, 1), "a record cannot have fields"),  # type: ignore[arg-type]

@@ -328,7 +328,7 @@ def test_a_view_is_closed_with_its_writer(after: int) -> None:
         assert not view.closed
 
     assert view.closed
-    with pytest.raises(ValueError, match="closed before its last piece"):
+    with pytest.raises(ValueError, match="closed before the whole snapshot was written"):
         next(writer)
 
 

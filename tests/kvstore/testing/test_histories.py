@@ -17,12 +17,12 @@ def test_an_operation_is_an_immutable_value() -> None:
 def test_an_operation_may_return_in_the_moment_of_its_call_but_not_before() -> None:
     assert Operation("alice", "ping", called=3, returned=3).output is UNKNOWN
 
-    with pytest.raises(ValueError, match="returned at 2, before the call at 3"):
+    with pytest.raises(ValueError, match="cannot return at 2, before its call at 3"):
         Operation("alice", "ping", called=3, returned=2)
 
 
 def test_a_time_that_is_no_number_is_refused() -> None:
-    with pytest.raises(ValueError, match="before the call"):
+    with pytest.raises(ValueError, match="before its call"):
         Operation("alice", "ping", called=float("nan"), returned=2)
 
 
@@ -66,9 +66,9 @@ def test_a_recorder_refuses_returns_without_call_and_second_returns() -> None:
     before = recorder.operations
 
     for unknown in (-1, 1):
-        with pytest.raises(ValueError, match=f"there is no operation {unknown}"):
+        with pytest.raises(ValueError, match=f"the history has no operation {unknown}"):
             recorder.returned(unknown, "pong")
-    with pytest.raises(ValueError, match="operation 0 has returned already"):
+    with pytest.raises(ValueError, match="operation 0 has already returned"):
         recorder.returned(operation, "pong")
 
     assert recorder.operations == before

@@ -179,15 +179,15 @@ def test_maelstroms_compare_and_set_reports_why_it_failed() -> None:
     [
         ("", 1, "the history is empty"),
         ("\n \n", 1, "the history is empty"),
-        ("[]", 1, "there is no step such as"),
-        ("garbage", 1, "there is no step such as '4 :invoke :write 3'; the text begins"),
-        ("store/latest/history.txt", 1, "there is no step such as"),
+        ("[]", 1, "the history contains no step such as"),
+        ("garbage", 1, "the history contains no step such as '4 :invoke :write 3'; the text"),
+        ("store/latest/history.txt", 1, "the history contains no step such as"),
         ("JEPSEN\0\0", 1, "this is Jepsen's binary store: read history.edn in the same directory"),
-        ("0 invoke :write 1\n0 ok :write 1", 1, "there is no step such as"),
-        ("0 :invoke :write 1\n0 ok :write 1", 2, "this is not a step such as '4 :invoke :write 3'"),
-        ("0 invoke :write 1\n0 :invoke :write 1", 1, "this is not a step"),
-        (EDN + "{:valid? true}", 6, "a step needs a :process, a number"),
-        (EDN + "{:process 1.5}", 6, "a step needs a :process, a number"),
+        ("0 invoke :write 1\n0 ok :write 1", 1, "the history contains no step such as"),
+        ("0 :invoke :write 1\n0 ok :write 1", 2, "expected a step such as '4 :invoke :write 3'"),
+        ("0 invoke :write 1\n0 :invoke :write 1", 1, "expected a step"),
+        (EDN + "{:valid? true}", 6, "a step needs a numeric :process"),
+        (EDN + "{:process 1.5}", 6, "a step needs a numeric :process"),
         (EDN + "{:process 1, :type :done}", 6, "a step needs a :type, one of :invoke, :ok"),
         (EDN + "{:process 1, :type :ok, :f nil}", 6, "a step needs an :f, such as :read"),
         (EDN + "{:process 1, :type", 6, "'{:process 1, :type' is not closed"),
@@ -195,8 +195,8 @@ def test_maelstroms_compare_and_set_reports_why_it_failed() -> None:
         (EDN + "5", 6, "'5' is not a map"),
         (EDN + "]", 6, "']' is not a map"),
         ("[" + EDN, 6, "the text ends before the closing ']'"),
-        (EDN.replace(":value nil", ":value #{}"), 4, "not a value for :read: 'a map, a set"),
-        (EDN.replace(":f :read", ":f :txn"), 4, "registers have no operation :txn"),
+        (EDN.replace(":value nil", ":value #{}"), 4, "invalid value for :read: 'a map, a set"),
+        (EDN.replace(":f :read", ":f :txn"), 4, "the register model has no operation :txn"),
     ],
 )  # fmt: skip
 def test_invalid_history_is_refused_with_line_and_reason(text: str, line: int, reason: str) -> None:
@@ -208,7 +208,7 @@ def test_invalid_history_is_refused_with_line_and_reason(text: str, line: int, r
 
 
 def test_a_file_that_cannot_be_unpacked_is_refused() -> None:
-    with pytest.raises(LogError, match="line 1: the gzip data ends too early"):
+    with pytest.raises(LogError, match="line 1: the gzip data is truncated"):
         read_jepsen_log(gzip.compress(LOG.encode())[:-9])
 
 
@@ -304,22 +304,22 @@ def test_a_process_may_continue_after_any_end_of_its_operation() -> None:
 @pytest.mark.parametrize(
     ("log", "line", "reason"),
     [
-        ("0 :invoke :read nil\n0 :invoke :read nil", 2, "process 0 already has an open operation"),
+        ("0 :invoke :read nil\n0 :invoke :read nil", 2, "process 0 invokes an operation before"),
         ("0 :ok :read 3", 1, "process 0 has no :read open"),
         ("0 :invoke :read nil\n0 :ok :write 3", 2, "process 0 has no :write open"),
         ("0 :invoke :read nil\n0 :ok :read 3\n0 :ok :read 3", 3, "process 0 has no :read open"),
-        ("0 :invoke :enqueue 3", 1, "registers have no operation :enqueue"),
-        ("0 :invoke :write", 1, "not a value for :write: ''"),
-        ("0 :invoke :write 1x", 1, "not a value for :write: '1x'"),
-        ("0 :invoke :write [1 2 3]", 1, "not a value for :write: '[1 2 3]'"),
-        ("0 :invoke :write [1 2", 1, "not a value for :write: '[1 2'"),
-        ("0 :invoke :write [[[1]]]", 1, "not a value for :write: '[[[1]]]'"),
-        ("0 :invoke :write [[1 2] 3]", 1, "not a value for :write: '[[1 2] 3]'"),
-        ("0 :invoke :write {1 2}", 1, "not a value for :write: '{1 2}'"),
-        ("0 :invoke :write " + "9" * 41, 1, f"not a value for :write: {'9' * 40!r}"),
-        ("0 :invoke :cas 3", 1, "not a value for :cas: '3'"),
-        ("0 :invoke :cas [1]", 1, "not a value for :cas: '[1]'"),
-        ("0 :invoke :read nil\n0 :ok :read", 2, "not a value for :read: ''"),
+        ("0 :invoke :enqueue 3", 1, "the register model has no operation :enqueue"),
+        ("0 :invoke :write", 1, "invalid value for :write: ''"),
+        ("0 :invoke :write 1x", 1, "invalid value for :write: '1x'"),
+        ("0 :invoke :write [1 2 3]", 1, "invalid value for :write: '[1 2 3]'"),
+        ("0 :invoke :write [1 2", 1, "invalid value for :write: '[1 2'"),
+        ("0 :invoke :write [[[1]]]", 1, "invalid value for :write: '[[[1]]]'"),
+        ("0 :invoke :write [[1 2] 3]", 1, "invalid value for :write: '[[1 2] 3]'"),
+        ("0 :invoke :write {1 2}", 1, "invalid value for :write: '{1 2}'"),
+        ("0 :invoke :write " + "9" * 41, 1, f"invalid value for :write: {'9' * 40!r}"),
+        ("0 :invoke :cas 3", 1, "invalid value for :cas: '3'"),
+        ("0 :invoke :cas [1]", 1, "invalid value for :cas: '[1]'"),
+        ("0 :invoke :read nil\n0 :ok :read", 2, "invalid value for :read: ''"),
         (
             "0 :invoke :read [1 nil]\n0 :ok :read [2 5]",
             2,
@@ -343,7 +343,7 @@ def test_a_log_holds_a_bounded_number_of_operations(monkeypatch: pytest.MonkeyPa
     lines = [f"{process} :invoke :read nil" for process in range(3)]
 
     assert len(read_jepsen_log(lines[:2])) == 2
-    with pytest.raises(LogError, match="line 3: there are more than 2 operations"):
+    with pytest.raises(LogError, match="line 3: the history has more than 2 operations"):
         read_jepsen_log(lines)
 
 

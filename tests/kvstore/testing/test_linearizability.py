@@ -426,7 +426,7 @@ def test_what_is_decided_beside_something_undecided_stays_undecided() -> None:
 
 @pytest.mark.parametrize("steps", [0, -1])
 def test_a_check_of_no_steps_is_refused(steps: int) -> None:
-    with pytest.raises(ValueError, match="at least one step"):
+    with pytest.raises(ValueError, match="steps must be at least 1"):
         check(Registers(), [], steps=steps)
 
 

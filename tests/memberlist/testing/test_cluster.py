@@ -126,7 +126,7 @@ def test_a_cold_start_whose_members_do_not_agree_is_no_start() -> None:
     Joiner.everybody = {}
 
     with pytest.raises(
-        InvariantBroken, match=r"convergence: at 2.000: n1 has None as the record of n1, not <"
+        InvariantBroken, match=r"convergence: at 2.000: n1's record of n1 is None, expected <"
     ):
         Cluster(Joiner, seed=1).start(2, warm=False, within=2.0)
 
@@ -376,7 +376,7 @@ def test_calls_to_a_crashed_member_or_an_unknown_input_are_rejected() -> None:
     cluster.start(3)
     cluster.crash("n2")
 
-    with pytest.raises(ValueError, match="n2 is not running: it crashed; restart it first"):
+    with pytest.raises(ValueError, match="n2 has crashed: call `restart` first"):
         cluster.call("n2", "leave")
     with pytest.raises(AttributeError, match=r"has no input 'leaf'; did you mean 'leave'\?"):
         cluster.call("n1", "leaf")
@@ -392,9 +392,9 @@ def test_calls_to_a_crashed_member_or_an_unknown_input_are_rejected() -> None:
         (lambda cluster: cluster.conditions(latency=0.1), "latency must be .minimum, max"),
         (lambda cluster: cluster.events("Failed"), "kind must be the class of the events"),
         (lambda cluster: cluster.events(str, at="n9"), "no node is named 'n9'"),
-        (lambda cluster: cluster.call("n1", "members"), "it is an attribute"),
-        (lambda cluster: cluster.informed("n1"), "n1 never crashed"),
-        (lambda cluster: play(cast("Any", ["n1"]), cluster), "not a step such as Crash"),
+        (lambda cluster: cluster.call("n1", "members"), "is an attribute"),
+        (lambda cluster: cluster.informed("n1"), "n1 has not crashed"),
+        (lambda cluster: play(cast("Any", ["n1"]), cluster), "expected a step, such as Crash"),
         (lambda cluster: play([Crash("n9")], cluster), "no node is named 'n9'"),
     ],
 )

@@ -51,7 +51,7 @@ def test_an_incarnation_that_goes_back_is_seen_at_the_member_itself() -> None:
     cluster.call("n1", "become", 5)
 
     with pytest.raises(
-        InvariantBroken, match=r"^incarnation: n1 went back to its own incarnation 4"
+        InvariantBroken, match=r"^incarnation: n1's own incarnation decreased from \d+ to 4"
     ):
         cluster.call("n1", "become", 4)
 
@@ -154,7 +154,7 @@ def test_a_table_that_holds_more_than_ever_existed_is_seen() -> None:
     cluster = toys(2, idle=True)
     cluster.machine("n1").others.extend([record("ghost", 1)])
 
-    with pytest.raises(InvariantBroken, match=r"^bounded: n1 knows more members than ever existed"):
+    with pytest.raises(InvariantBroken, match=r"^bounded: n1 lists more members than ever existed"):
         cluster.call("n1", "become", 1)
 
 
@@ -162,7 +162,9 @@ def test_a_deadline_in_the_past_is_seen() -> None:
     cluster = toys(2, idle=True)
     cluster.run(5.0)
 
-    with pytest.raises(InvariantBroken, match=r"^busy: at 5.0 the deadline of n1 is 4.0"):
+    with pytest.raises(
+        InvariantBroken, match=r"^busy: n1's next timeout 4.0 is in the past at time 5.0"
+    ):
         cluster.call("n1", "wake_at", 4.0)
 
 
@@ -180,6 +182,6 @@ def test_disagreement_is_seen_on_demand() -> None:
     cluster.machine("n1").others.clear()
 
     with pytest.raises(
-        InvariantBroken, match=r"^convergence: at 0.000: n1 has None as the record of n2, not <"
+        InvariantBroken, match=r"^convergence: at 0.000: n1's record of n2 is None, expected <"
     ):
         cluster.check_convergence()

@@ -434,9 +434,9 @@ def test_an_ipv4_address_inside_ipv6_is_ipv4() -> None:
 
 
 def test_one_to_five_versions_are_never_written_because_they_crash_old_peers() -> None:
-    with pytest.raises(ValueError, match="versions must be six bytes, or empty, not 5"):
+    with pytest.raises(ValueError, match="must have 6 bytes or be empty, but has 5"):
         encode_alive(node(versions=VERSIONS[:5]))
-    with pytest.raises(ValueError, match="versions must be six bytes, or empty, not 7"):
+    with pytest.raises(ValueError, match="must have 6 bytes or be empty, but has 7"):
         encode_node_state(node(versions=VERSIONS + b"\x00"))
 
 
@@ -507,7 +507,7 @@ def test_an_envelope_in_another_order_is_read_up_to_a_size() -> None:
 
 
 def test_another_algorithm_is_refused() -> None:
-    with pytest.raises(DecodeError, match="bad-compression: there is no algorithm 1"):
+    with pytest.raises(DecodeError, match="bad-compression: unknown compression algorithm 1"):
         decode_compressed(b"\x09\x82\xa4Algo\x01\xa3Buf\xa2\x01\x02", limit=100)
 
 

@@ -50,7 +50,7 @@ def test_each_width_of_integers_has_its_own_form(value: int) -> None:
 
 @pytest.mark.parametrize("value", [-1, 2**64])
 def test_an_integer_that_does_not_fit_is_refused(value: int) -> None:
-    with pytest.raises(ValueError, match="is not within"):
+    with pytest.raises(ValueError, match="an unsigned integer must be from 0 to"):
         encode_uint(value)
 
 
@@ -82,13 +82,13 @@ def test_an_integer_field_of_another_type_or_out_of_range_is_refused(value: obje
 
 @pytest.mark.parametrize("value", [1, True, 1.0, {}, [256], [-1], [True], [b"a"]])
 def test_a_bytes_field_of_another_type_is_refused(value: object) -> None:
-    with pytest.raises(DecodeError, match="bad-field: k is not bytes"):
+    with pytest.raises(DecodeError, match="bad-field: the field k must be a byte string"):
         take_raw({b"k": value}, b"k")
 
 
 @pytest.mark.parametrize("value", [0, 1, b"", [], 1.0])
 def test_a_bool_field_of_another_type_is_refused(value: object) -> None:
-    with pytest.raises(DecodeError, match="bad-field: k is not a bool"):
+    with pytest.raises(DecodeError, match="bad-field: the field k must be a bool"):
         take_bool({b"k": value}, b"k")
 
 
@@ -103,7 +103,7 @@ def test_bools_and_small_integers_as_bytes_are_read() -> None:
 
 def test_bytes_behind_the_fields_are_ignored_unless_one_value_is_asked_for() -> None:
     assert decode_fields(b"\x81\xa1k\x01\xde\xad") == {b"k": 1}
-    with pytest.raises(DecodeError, match="malformed: bytes behind the fields"):
+    with pytest.raises(DecodeError, match="malformed: the message has trailing bytes"):
         decode_fields(b"\x81\xa1k\x01\xde\xad", exact=True)
 
 
@@ -120,7 +120,7 @@ def test_a_message_above_the_limit_is_not_built() -> None:
     assert decode_fields(largest) == {b"k": 1}
     bomb = b"\x81\xa1k\xdd" + (MESSAGE_SIZE_MAX).to_bytes(4, "big") + bytes(MESSAGE_SIZE_MAX)
 
-    with pytest.raises(DecodeError, match="too-large: a message of 131080 bytes"):
+    with pytest.raises(DecodeError, match="too-large: the message has 131080 bytes"):
         decode_fields(bomb)
 
 
@@ -177,7 +177,9 @@ def test_every_first_byte_is_understood_as_msgpack_does(first: int, length: byte
         end = len(data) + 1
 
     if end < 0:
-        with pytest.raises(DecodeError, match="malformed: a byte that is not msgpack"):
+        with pytest.raises(
+            DecodeError, match="malformed: the data contains an invalid msgpack type byte"
+        ):
             extent.find(bytearray(data))
     elif end > len(data):
         with pytest.raises(DecodeError, match="too-large"):
@@ -199,7 +201,9 @@ def test_every_first_byte_is_understood_as_msgpack_does(first: int, length: byte
     ],
 )
 def test_a_claim_above_the_limit_is_refused_with_its_header(claim: bytes) -> None:
-    with pytest.raises(DecodeError, match="too-large: a value of more than 100 bytes"):
+    with pytest.raises(
+        DecodeError, match="too-large: a msgpack value exceeds the limit of 100 bytes"
+    ):
         Extent(100).find(bytearray(claim))
 
 

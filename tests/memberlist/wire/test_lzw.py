@@ -123,7 +123,9 @@ def test_what_expands_above_the_limit_is_refused_before_it_is_built() -> None:
     bomb = compress(bytes(1_000_000))
 
     assert len(bomb) < 3_000
-    with pytest.raises(DecodeError, match="too-large: more than 1000 bytes"):
+    with pytest.raises(
+        DecodeError, match="too-large: the decompressed data exceeds the limit of 1000"
+    ):
         decompress(bomb, limit=1000)
 
 
@@ -137,5 +139,5 @@ def test_every_cut_is_noticed(data: bytes) -> None:
 
 @pytest.mark.parametrize("code", [258, 259, 511])
 def test_an_undefined_code_is_refused(code: int) -> None:
-    with pytest.raises(DecodeError, match=f"bad-compression: code {code} is not defined"):
+    with pytest.raises(DecodeError, match=f"bad-compression: .* undefined code {code}"):
         decompress(packed([(CLEAR, 9), (code, 9), (END, 9)]), limit=10)

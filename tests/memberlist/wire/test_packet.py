@@ -123,7 +123,7 @@ def test_a_packet_whose_label_was_removed_is_decrypted_with_the_label_that_it_ha
 def test_a_label_of_255_bytes_is_the_longest() -> None:
     assert label_header(bytes(LABEL_SIZE_MAX)) == b"\xf4\xff" + bytes(255)
     assert label_header(b"") == b""
-    with pytest.raises(ValueError, match="a label of 256 bytes exceeds 255"):
+    with pytest.raises(ValueError, match="a label must have at most 255 bytes, not 256"):
         codec(label=bytes(256))
 
 
@@ -222,7 +222,7 @@ def test_a_change_of_the_ring_holds_from_the_next_packet_on() -> None:
 
 
 def test_there_is_no_third_encryption_version() -> None:
-    with pytest.raises(ValueError, match="there is no encryption version 2"):
+    with pytest.raises(ValueError, match="version must be 0 or 1, not 2"):
         codec(encryption_version=2)
 
 
@@ -296,9 +296,9 @@ def test_a_compound_comes_back(parts: list[bytes]) -> None:
 
 
 def test_a_compound_that_old_peers_misread_is_never_written() -> None:
-    with pytest.raises(ValueError, match="128 parts exceed 127"):
+    with pytest.raises(ValueError, match="at most 127 parts, not 128"):
         encode_compound([b"x"] * 128)
-    with pytest.raises(ValueError, match="a part exceeds 65535 bytes"):
+    with pytest.raises(ValueError, match="must have at most 65535 bytes"):
         encode_compound([bytes(65536)])
 
 

@@ -54,7 +54,7 @@ def test_a_key_in_use_moves_to_the_front() -> None:
 def test_only_keys_that_are_not_primary_can_be_removed() -> None:
     ring = Keyring([A, B])
 
-    with pytest.raises(KeyringError, match="the primary key can't be removed"):
+    with pytest.raises(KeyringError, match="the primary key cannot be removed"):
         ring.remove(A)
     ring.remove(C)
     ring.remove(B)
@@ -64,7 +64,7 @@ def test_only_keys_that_are_not_primary_can_be_removed() -> None:
 
 @pytest.mark.parametrize("key", [b"", bytes(15), bytes(17), bytes(33), "0123456789abcdef"])
 def test_keys_of_another_size_are_refused(key: bytes) -> None:
-    with pytest.raises(ValueError, match="a key must be 16, 24 or 32 bytes"):
+    with pytest.raises(ValueError, match="an encryption key must be 16, 24 or 32 bytes"):
         Keyring([key])
 
 
@@ -95,7 +95,7 @@ def test_a_sealed_byte_that_changes_is_noticed() -> None:
 def test_what_is_shorter_than_its_overhead_is_refused_unseen(version: int) -> None:
     short = bytes([version]) + bytes(ENCRYPTION_OVERHEAD[version] - 2)
 
-    with pytest.raises(DecodeError, match="bytes are too few"):
+    with pytest.raises(DecodeError, match="bytes; the minimum is"):
         Keyring([A]).open(short, b"")
 
 
@@ -106,9 +106,9 @@ def test_other_versions_are_refused(data: bytes) -> None:
 
 
 def test_there_is_no_third_version_to_seal_with_and_no_other_size_of_nonce() -> None:
-    with pytest.raises(ValueError, match="there is no encryption version 2"):
+    with pytest.raises(ValueError, match="version must be 0 or 1, not 2"):
         Keyring([A]).seal(b"", b"", NONCE, 2)
-    with pytest.raises(ValueError, match="a nonce has 12 bytes, not 11"):
+    with pytest.raises(ValueError, match="a nonce must have 12 bytes, not 11"):
         Keyring([A]).seal(b"", b"", NONCE[1:])
 
 
@@ -116,7 +116,7 @@ def test_more_padding_than_plaintext_is_refused_where_upstream_panics() -> None:
     forged = bytearray(Keyring([A]).seal(bytes([17]) * 16, b"", NONCE, 1))
     forged[0] = 0  # the version is not authenticated
 
-    with pytest.raises(DecodeError, match="decrypt: more padding than plaintext"):
+    with pytest.raises(DecodeError, match="decrypt: the padding is longer than"):
         Keyring([A]).open(bytes(forged), b"")
 
 
@@ -124,6 +124,6 @@ def test_only_the_last_byte_of_the_padding_counts() -> None:
     forged = bytearray(Keyring([A]).seal(bytes(15) + b"\x10", b"", NONCE, 1))
     forged[0] = 0
 
-    with pytest.raises(DecodeError, match="are too few"):
+    with pytest.raises(DecodeError, match="the minimum is"):
         Keyring([A]).open(bytes(forged)[:-1], b"")
     assert Keyring([A]).open(bytes(forged), b"") == b""

@@ -198,7 +198,7 @@ def test_what_follows_the_message_is_ignored() -> None:
 
 def test_after_an_error_nothing_is_read_any_more() -> None:
     target = decoder()
-    with pytest.raises(DecodeError, match="unknown-type: a stream does not carry type 11"):
+    with pytest.raises(DecodeError, match="unknown-type: message type 11 is not valid on a stream"):
         target.feed(encode_nack(1))
 
     assert target.feed(encode_ack(2, b"")) is None
@@ -279,7 +279,7 @@ def test_a_frame_above_the_limit_is_refused_with_its_header() -> None:
     target = decoder(keyring=Keyring([KEY]))
 
     assert target.feed(header[:4]) is None
-    with pytest.raises(DecodeError, match="too-large: an encrypted frame of 200001 bytes"):
+    with pytest.raises(DecodeError, match="too-large: an encrypted frame has 200001 bytes"):
         target.feed(header[4:])
 
 
@@ -364,7 +364,7 @@ def test_a_push_pull_that_is_never_compressed_is_limited_too() -> None:
 
     assert refusal(push_pull(5, *[entry] * 5)) == "too-large"
     target = decoder()
-    with pytest.raises(DecodeError, match="too-large: more than 200000 bytes"):
+    with pytest.raises(DecodeError, match=r"too-large: .* exceeds the limit of 200000 bytes"):
         fed(target, push_pull(5, *[entry] * 5), 1000)
 
 

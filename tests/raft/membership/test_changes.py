@@ -43,12 +43,12 @@ def test_any_short_text_is_an_id(server: str) -> None:
 
 @pytest.mark.parametrize("server", ["", "x" * (ID_BYTES_MAX + 1), "é" * 128, "\ud800"])
 def test_what_cannot_be_an_id_is_refused(server: str) -> None:
-    with pytest.raises(ValueError, match=r"an id must have 1 to 255 bytes|surrogates"):
+    with pytest.raises(ValueError, match=r"a server ID must have 1 to 255 bytes|surrogates"):
         check_id(server)
 
 
 def test_a_number_is_no_id() -> None:
-    with pytest.raises(TypeError, match="an id must be text, such as 'n1', not int"):
+    with pytest.raises(TypeError, match="a server ID must be a string, such as 'n1', not int"):
         AddVoter(1)  # type: ignore[arg-type] # the mistake under test
 
 
@@ -79,12 +79,12 @@ def test_one_single_change_is_simple_and_two_are_joint() -> None:
 
 
 def test_what_is_not_a_single_change_is_refused() -> None:
-    with pytest.raises(TypeError, match=r"a single change must be one such as .* not str"):
+    with pytest.raises(TypeError, match=r"must be a single change, such as .* not str"):
         Change(["n1"])  # type: ignore[list-item] # the mistake under test
 
 
 def test_too_many_single_changes_are_refused() -> None:
-    with pytest.raises(ValueError, match="1025 single changes exceed the limit of 1024"):
+    with pytest.raises(ValueError, match="at most 1024 single changes, not 1025"):
         Change([AddVoter("n1")] * (MEMBERS_MAX + 1))
 
 

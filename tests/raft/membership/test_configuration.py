@@ -96,20 +96,23 @@ def test_a_configuration_prints_as_etcd_prints_it() -> None:
     [
         ({"voters": ("a", "a")}, "twice"),
         ({"voters": ("",)}, "1 to 255 bytes"),
-        ({"voters": [str(number) for number in range(MEMBERS_MAX + 1)]}, "exceed the limit"),
-        ({"learners": ("a",)}, "needs voters"),
-        ({"voters_outgoing": ("a",)}, "needs voters"),
-        ({"voters": ("a",), "learners": ("a",)}, "a learner cannot be a voter"),
-        ({"voters": ("a",), "voters_outgoing": ("b",), "learners": ("b",)}, "cannot be a voter"),
+        ({"voters": [str(number) for number in range(MEMBERS_MAX + 1)]}, "the limit is 1024"),
+        ({"learners": ("a",)}, "must have at least one voter"),
+        ({"voters_outgoing": ("a",)}, "must have at least one voter"),
+        ({"voters": ("a",), "learners": ("a",)}, "both a learner and a voter"),
+        (
+            {"voters": ("a",), "voters_outgoing": ("b",), "learners": ("b",)},
+            "both a learner and a voter",
+        ),
         ({"voters": ("a",), "learners_next": ("b",)}, "only contain outgoing voters"),
         (
             {"voters": ("a",), "voters_outgoing": ("a",), "learners_next": ("a",)},
             "not contain new voters",
         ),
-        ({"voters": ("a",), "witnesses": ("b",)}, "a witness must be a voter"),
+        ({"voters": ("a",), "witnesses": ("b",)}, "witness must also be listed as a voter"),
         (
             {"voters": ("a", "b"), "learners": ("w",), "witnesses": ("w",)},
-            "a witness must be a voter",
+            "witness must also be listed as a voter",
         ),
         (
             {
@@ -523,25 +526,25 @@ def test_an_encoded_configuration_looks_like_this() -> None:
     ],
 )
 def test_what_is_no_encoded_configuration_is_refused(elements: object) -> None:
-    with pytest.raises(ValueError, match="not an encoded configuration"):
+    with pytest.raises(ValueError, match="the encoded configuration"):
         Configuration.decode(msgpack.packb(elements))
 
 
 def test_an_encoding_of_a_later_version_is_refused_by_name() -> None:
     with pytest.raises(
-        ValueError, match="not an encoded configuration of version 1 or 2, but of 3"
+        ValueError, match="the encoded configuration has version 3, expected 1 or 2"
     ):
         Configuration.decode(msgpack.packb([3, "whatever"]))
 
 
 @pytest.mark.parametrize("size", [0, 1, 5, 8])
 def test_a_cut_encoding_is_refused(size: int) -> None:
-    with pytest.raises(ValueError, match="not an encoded configuration"):
+    with pytest.raises(ValueError, match="the encoded configuration"):
         Configuration.decode(THREE.encode()[:size])
 
 
 def test_bytes_after_an_encoding_are_refused() -> None:
-    with pytest.raises(ValueError, match="not an encoded configuration"):
+    with pytest.raises(ValueError, match="the encoded configuration"):
         Configuration.decode(THREE.encode() + b"\x00")
 
 
@@ -554,7 +557,7 @@ def test_a_long_form_of_the_same_configuration_is_refused() -> None:
 
 
 def test_more_bytes_than_any_configuration_has_are_not_even_read() -> None:
-    with pytest.raises(ValueError, match="not an encoded configuration: more than"):
+    with pytest.raises(ValueError, match="the encoded configuration has more than"):
         Configuration.decode(bytes(20_000_000))
 
 

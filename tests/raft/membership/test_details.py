@@ -62,7 +62,7 @@ def test_an_outgoing_voter_keeps_its_address_until_the_joint_configuration_ends(
         (lambda: Configuration(["a"], addresses={"b": "x"}), ValueError, "not a member"),
         (lambda: Configuration(["a"], addresses=["x"]), TypeError, "mappings"),
         (lambda: Configuration(["a"], removed=["a"]), ValueError, "removed server"),
-        (lambda: Configuration(["a"], removed="b"), TypeError, "lists of ids"),
+        (lambda: Configuration(["a"], removed="b"), TypeError, "lists of server IDs"),
         (lambda: Configuration(["a"], cluster_id="x" * 65), ValueError, "at most 64"),
         (lambda: AddVoter("a", address=("host", 1)), TypeError, "must be a str"),
         (lambda: AddVoter("a", metadata="east"), TypeError, "must be bytes"),

@@ -407,7 +407,7 @@ def test_nobody_campaigns_by_a_configuration_that_is_known_to_be_replaced() -> N
 
     server.handle_timeout(at)
     assert server.role is Role.FOLLOWER
-    with pytest.raises(CampaignRefused, match="not yet in force"):
+    with pytest.raises(CampaignRefused, match="not yet applied a committed configuration change"):
         server.campaign(at)
     later = server.next_timeout()
     assert later is not None

@@ -50,7 +50,10 @@ def test_a_group_sleeps_while_a_member_is_down():
     servers = asleep_without_c()
 
     assert [servers[name].next_timeout() for name in "ab"] == [None, None]
-    assert [peer.waiting_for for peer in servers["a"].status().peers] == ["", "it is not heard"]
+    assert [peer.waiting_for for peer in servers["a"].status().peers] == [
+        "",
+        "the member has not responded within the election timeout",
+    ]
 
 
 def test_a_voter_that_returns_wakes_the_group_and_catches_up():

@@ -249,8 +249,11 @@ def test_an_unreachable_follower_is_probed_from_what_it_has() -> None:
 
 def test_a_follower_says_why_it_does_not_advance() -> None:
     server = full_window()
-    assert server.status().peers[0].waiting_for == "answers: too many messages are under way"
-    assert server.status().peers[1].waiting_for == "the answer to a probe"
+    assert (
+        server.status().peers[0].waiting_for
+        == "too many messages are in flight (Config.inflight_messages_max)"
+    )
+    assert server.status().peers[1].waiting_for == "the member has not yet responded to a probe"
 
 
 def test_a_window_can_be_full_of_bytes() -> None:
@@ -259,7 +262,10 @@ def test_a_window_can_be_full_of_bytes() -> None:
     server.propose(bytes(10), 0.0)
     persist_all(server)
 
-    assert server.status().peers[0].waiting_for == "answers: too many bytes are under way"
+    assert (
+        server.status().peers[0].waiting_for
+        == "too many bytes are in flight (Config.inflight_size_max)"
+    )
     server.handle_timeout(0.9)
     assert server.status().peers[0].silent_for == 0.9
 
@@ -286,7 +292,10 @@ def test_a_silent_follower_is_said_to_be_so() -> None:
 
     server.handle_timeout(1.5)
 
-    assert server.status().peers[0].waiting_for == "it is not heard"
+    assert (
+        server.status().peers[0].waiting_for
+        == "the member has not responded within the election timeout"
+    )
 
 
 def test_nothing_holds_up_a_follower_that_has_everything() -> None:
@@ -404,7 +413,7 @@ def test_a_follower_behind_the_logs_start_gets_the_snapshot() -> None:
     assert message.configuration == server.configuration
     assert state(server) == ("snapshot", 0, 5)
     waiting = server.status().peers[0].waiting_for
-    assert waiting == "0 of 5 bytes of a snapshot are there"
+    assert waiting == "the member has acknowledged 0 of 5 bytes of a snapshot"
 
 
 def test_chunks_follow_each_other_as_they_are_acknowledged() -> None:

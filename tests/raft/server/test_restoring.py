@@ -213,25 +213,40 @@ def log(*runs: tuple[int, int]) -> Entries:
         (Stored(hard_state=HardState(0, "b")), "a vote in term 0"),
         (Stored(hard_state=HardState(-1)), "term -1 and commit index 0 must be at least 0"),
         (Stored(hard_state=HardState(1, None, -1)), "commit index -1 must be at least 0"),
-        (Stored(hard_state=HardState(5), entries=log((1, 5), (2, 3))), "falls from 5 to 3 at"),
-        (Stored(hard_state=HardState(5), entries=log((1, 5), (2, 3), (4, 5))), "falls from 5 to 3"),
+        (
+            Stored(hard_state=HardState(5), entries=log((1, 5), (2, 3))),
+            "term 3 at index 2 follows term 5",
+        ),
+        (
+            Stored(hard_state=HardState(5), entries=log((1, 5), (2, 3), (4, 5))),
+            "3 at index 2 follows",
+        ),
         (Stored(hard_state=HardState(5), entries=log((1, 0))), "an entry of term 0"),
-        (Stored(hard_state=HardState(5), entries=log((1, 2), (9, 3))), "do not match the entries"),
+        (Stored(hard_state=HardState(5), entries=log((1, 2), (9, 3))), "do not match their index"),
         (Stored(hard_state=HardState(5), entries=Entries(1, (), (b"",))), "do not match the"),
         (
             Stored(hard_state=HardState(5), entries=Entries(1, ((2, 1),), (b"",) * 3)),
             "do not match",
         ),
-        (Stored(hard_state=HardState(5), entries=log((1, 5), (2, 5))), "falls from 5 to 5 at"),
-        (Stored(hard_state=HardState(5), entries=log((1, 4), (1, 5))), "falls from 4 to 5 at"),
+        (
+            Stored(hard_state=HardState(5), entries=log((1, 5), (2, 5))),
+            "term 5 at index 2 follows term 5",
+        ),
+        (
+            Stored(hard_state=HardState(5), entries=log((1, 4), (1, 5))),
+            "term 5 at index 1 follows term 4",
+        ),
         (
             Stored(hard_state=HardState(5), snapshot=SNAPSHOT, entries=log((6, 1))),
-            "falls from 2 to 1 at index 6",
+            "index 6 with term 1, which is earlier than the snapshot's term 2",
         ),
-        (Stored(hard_state=HardState(1), snapshot=SNAPSHOT), "a snapshot of term 2 in term 1"),
+        (
+            Stored(hard_state=HardState(1), snapshot=SNAPSHOT),
+            "snapshot's term 2 is not between 1 and",
+        ),
         (
             Stored(hard_state=HardState(5), snapshot=Snapshot(5, 2, voters("a"), 6, b"")),
-            "a snapshot of index 5 with the configuration of index 6",
+            "configuration index 6 is not between 0 and the snapshot's index 5",
         ),
     ],
 )

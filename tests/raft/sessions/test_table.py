@@ -206,7 +206,7 @@ def test_a_session_that_keeps_too_much_itself_expires_too() -> None:
 
 @pytest.mark.parametrize("limit", ["sessions_max", "outstanding_max", "retained_bytes_max"])
 def test_limits_are_at_least_one(limit: str) -> None:
-    with pytest.raises(ValueError, match="limits must be at least 1"):
+    with pytest.raises(ValueError, match="retained_bytes_max must be at least 1"):
         Sessions(**{limit: 0})
 
 
@@ -215,12 +215,12 @@ def test_nothing_goes_on_before_a_command_is_executed() -> None:
     sessions.apply(1, encode_request(Register()))
     sessions.apply(2, encode_request(Command(1, 1, 1, b"x")))
 
-    with pytest.raises(ValueError, match="is not executed"):
+    with pytest.raises(ValueError, match="has not been reported"):
         sessions.apply(3, encode_request(Register()))
-    with pytest.raises(ValueError, match="is not executed"):
+    with pytest.raises(ValueError, match="has not been reported"):
         sessions.export()
     sessions.executed(b"")
-    with pytest.raises(ValueError, match="there is no command to execute"):
+    with pytest.raises(ValueError, match="no command is waiting to be executed"):
         sessions.executed(b"")
 
 
@@ -337,7 +337,7 @@ def numbers(*values: int) -> bytes:
 def test_what_is_no_table_is_refused(changes: dict[str, object]) -> None:
     assert Sessions.restore(exported()).export() == exported()
 
-    with pytest.raises(ValueError, match="not a table of sessions"):
+    with pytest.raises(ValueError, match="the exported session table"):
         Sessions.restore(exported(**changes))
 
 
@@ -349,13 +349,13 @@ def test_a_table_of_the_next_minor_version_opens() -> None:
 
 
 def test_a_table_of_a_newer_version_is_refused_by_name() -> None:
-    with pytest.raises(ValueError, match="not a table of sessions: of version 2, not 1"):
+    with pytest.raises(ValueError, match="is invalid: the format version is 2, expected 1"):
         Sessions.restore(exported(version=2))
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\x90", b"\x01"])
 def test_what_is_no_array_is_no_table(data: bytes) -> None:
-    with pytest.raises(ValueError, match="not a table of sessions"):
+    with pytest.raises(ValueError, match="the exported session table"):
         Sessions.restore(data)
 
 

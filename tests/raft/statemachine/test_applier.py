@@ -91,7 +91,7 @@ def test_a_result_is_bytes_or_none():
     assert applier.run(apply(1, REGISTER, command(1)))[1] == b""
     with pytest.raises(TypeError, match="`apply` must return bytes, not str"):
         applier.run(apply(3, command(2)))
-    with pytest.raises(ValueError, match="is not executed"):
+    with pytest.raises(ValueError, match="has not been reported"):
         applier.run(apply(4, command(3)))
 
 
@@ -109,5 +109,5 @@ def test_misuse_raises():
     for task in (apply(2, REGISTER), TakeSnapshot(1)):
         with pytest.raises(ValueError, match="run every task, in order"):
             applier.run(task)
-    with pytest.raises(ValueError, match="not a snapshot"):
+    with pytest.raises(ValueError, match=r"not a raft\.statemachine snapshot"):
         applier.run(restore(1, b"the snapshot of another program"))

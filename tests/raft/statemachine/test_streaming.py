@@ -70,7 +70,7 @@ def test_the_files_and_a_streaming_storage_come_together():
     streamed = snapshot(1, 1, "a", contents=files.write([]).reference())
     with pytest.raises(ValueError, match="snapshots=storage"):
         Applier(Ledger()).run(Restore(streamed))
-    with pytest.raises(ValueError, match="not a snapshot"):
+    with pytest.raises(ValueError, match=r"not a raft\.statemachine snapshot"):
         Applier(Ledger(), files).run(Restore(streamed))
 
 

@@ -54,7 +54,7 @@ def test_a_sound_application_passes() -> None:
 
 
 def test_a_snapshot_that_forgets_is_found_by_the_next_answer() -> None:
-    with pytest.raises(InvariantBroken, match=r"entry 5 is answered .*its snapshot forgets"):
+    with pytest.raises(InvariantBroken, match=r"entry 5 returned .*its snapshot omits"):
         play(Forgetful)
 
 
@@ -70,7 +70,7 @@ class Silent(Forgetful):
 
 
 def test_a_digest_tells_what_answers_do_not() -> None:
-    with pytest.raises(InvariantBroken, match="state differs at"):
+    with pytest.raises(InvariantBroken, match=r"state at index \d+ differs"):
         play(Silent)
 
 

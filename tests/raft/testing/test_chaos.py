@@ -109,7 +109,9 @@ class Secretive(Raft):
 def test_a_cluster_without_a_leader_is_stuck() -> None:
     run = Chaos(3, steps=50, theme="calm", make=lambda birth: raft(birth, Deaf))
 
-    with pytest.raises(InvariantBroken, match=r"liveness: no agreement: .*follower of None"):
+    with pytest.raises(
+        InvariantBroken, match=r"liveness: .* did not converge .*follower .* leader None"
+    ):
         run.play()
 
 
@@ -135,7 +137,7 @@ def test_a_storm_of_messages_is_noticed() -> None:
 
     run = Chaos(2, steps=300, theme="calm", make=hasty)
 
-    with pytest.raises(InvariantBroken, match=r"liveness: .* messages when idle"):
+    with pytest.raises(InvariantBroken, match=r"liveness: the idle cluster sent too many messages"):
         run.play()
 
 

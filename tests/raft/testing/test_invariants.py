@@ -155,7 +155,7 @@ def test_a_second_vote_in_a_term_is_found_over_crashes_too(world: World) -> None
     world.send("a", RequestVoteResponse("b", "a", 2, True))
     world.send("a", RequestVoteResponse("c", "a", 2, False))
 
-    with breaks("one-vote", "votes for b and c in term 2"):
+    with breaks("one-vote", "voted for both b and c in term 2"):
         world.send("a", RequestVoteResponse("c", "a", 2, True))
     world.born("a")
     with breaks("one-vote"):
@@ -203,7 +203,7 @@ def test_a_leader_that_replaces_entries_is_found(world: World) -> None:
     world.write("a", entries(1, 1))
     world.step("a", role=Role.LEADER, term=2)
 
-    with breaks("leader-append-only", "replaces the entry at 2"):
+    with breaks("leader-append-only", "overwrote its own entry at index 2"):
         world.write("a", entries(2, first=2), term=2)
 
 
@@ -246,7 +246,7 @@ def test_what_is_committed_and_removed_is_found(world: World) -> None:
     world.commit(1, 1)
     world.write("b", entries(1, 1))
 
-    with breaks("state-machine-safety", "b removes entry 2"):
+    with breaks("state-machine-safety", "b removed the committed entry 2"):
         world.write("b", entries(2, first=2), term=2)
 
 
@@ -267,7 +267,7 @@ def test_a_term_that_is_forgotten_in_a_crash_is_found(world: World) -> None:
     world.write("a", term=5)
     world.machines["a"].term = 4
 
-    with breaks("monotonic", "a forgot term 5"):
+    with breaks("monotonic", "although its disk has term 5"):
         world.born("a")
 
 
@@ -288,7 +288,7 @@ def test_a_commit_without_a_quorum_of_disks_is_found(world: World) -> None:
     world.write("b", entries(1), synced=False)
     world.step("a", role=Role.LEADER)
 
-    with breaks("committed-is-durable", "durable at .'a'. only"):
+    with breaks("committed-is-durable", "durable only on .'a'."):
         world.step("a", commit_index=1)
 
 
@@ -308,7 +308,7 @@ def test_two_servers_that_commit_different_entries_are_found(world: World) -> No
     world.commit(1, 1)
 
     world.step("b", commit_index=1)
-    with breaks("state-machine-safety", "b commits term 2 at 2"):
+    with breaks("state-machine-safety", "b committed an entry of term 2 at index 2"):
         world.step("b", commit_index=2, terms={0: 0, 1: 1, 2: 2})
 
 
@@ -321,7 +321,7 @@ def test_a_commit_within_a_snapshot_needs_no_entry(world: World) -> None:
 def test_what_was_said_to_be_lost_and_is_committed_is_found(world: World) -> None:
     world.checks.lost("b", LogIds(1, 2, 3))
 
-    with breaks("outcomes", "1/2 was reported as lost"):
+    with breaks("outcomes", "entry 2 of term 1 was committed after being reported as lost"):
         world.commit(1, 1)
 
 
@@ -361,7 +361,7 @@ def test_states_that_differ_are_found(world: World) -> None:
     world.checks.digested("a", 5, 1234)
     world.checks.digested("b", 5, 1234)
 
-    with breaks("state-machine-safety", "c's state differs at 5"):
+    with breaks("state-machine-safety", "c's application state at index 5 differs"):
         world.checks.digested("c", 5, 1235)
 
 
@@ -372,7 +372,7 @@ def snapshot(index: int, term: int, data: bytes = b"state") -> Snapshot:
 def test_a_snapshot_of_what_is_not_committed_is_found(world: World) -> None:
     world.commit(1, 1)
 
-    with breaks("state-machine-safety", "not of term 1"):
+    with breaks("state-machine-safety", "at the snapshot's index has term 1"):
         world.write("b", snapshot=snapshot(2, 9))
     with breaks("state-machine-safety"):
         world.checks.installed("b", snapshot(3, 1))
@@ -382,7 +382,7 @@ def test_snapshots_that_differ_are_found(world: World) -> None:
     world.commit(1, 1)
     world.write("b", snapshot=snapshot(1, 1))
 
-    with breaks("state-machine-safety", "c has a different"):
+    with breaks("state-machine-safety", "c's .* differs from an earlier snapshot"):
         world.write("c", snapshot=snapshot(1, 1, b"other"))
 
 
@@ -398,7 +398,7 @@ def test_a_snapshot_that_takes_an_application_back_is_found(world: World) -> Non
     world.commit(1, 1)
     world.checks.installed("b", snapshot(2, 1))
 
-    with breaks("state-machine-safety", "b restores Snapshot"):
+    with breaks("state-machine-safety", "b restored Snapshot"):
         world.checks.installed("b", snapshot(1, 1))
 
 
@@ -429,7 +429,9 @@ def test_a_second_change_before_the_first_is_applied_is_found(world: World) -> N
     world.step("a", role=Role.LEADER)
     world.write("a", change(2, voters("a", "b", "c", "d")))
 
-    with breaks("configuration-safety", "configuration at 3 while the one at 2 is pending"):
+    with breaks(
+        "configuration-safety", "at index 3 while the configuration at index 2 was pending"
+    ):
         world.write("a", change(3, voters("a", "b", "c", "d", "e")))
 
 
@@ -466,7 +468,7 @@ def test_configurations_with_disjoint_quorums_are_found(
 ) -> None:
     world.machines["a"].configuration = old
 
-    with breaks("configuration-safety", "a goes from"):
+    with breaks("configuration-safety", "a changed from"):
         world.write("a", change(1, new))
 
 
@@ -513,14 +515,14 @@ def test_a_read_that_misses_what_was_known_is_found(world: World) -> None:
 
     assert world.checks.read_floor() == 2
     assert world.checks.open_reads("abc") == [("b", 7)]
-    with breaks("reads", "b reads at 1, but 2 was already committed"):
+    with breaks("reads", "b served a stale read at index 1: index 2 was committed"):
         world.checks.read_ended("b", 7, 1)
 
 
 def test_a_read_before_its_index_is_applied_is_found(world: World) -> None:
     world.checks.read_began("b", 7, 0)
 
-    with breaks("reads", "has applied 0, reads at 1"):
+    with breaks("reads", "read at index 1, but has applied only index 0"):
         world.checks.read_ended("b", 7, 1)
 
 
@@ -558,7 +560,7 @@ def test_a_candidate_that_claims_what_is_not_durable_is_found(world: World) -> N
     world.write("a", entries(1, first=2), term=2, voted_for="a", synced=False)
     world.machines["a"].say(role=Role.CANDIDATE, term=2)
 
-    with breaks("outbox", "own vote is not durable"):
+    with breaks("outbox", "before its own vote was durable"):
         world.send("a", RequestVote("b", "a", 2, 1, 1))
     world.disks["a"].sync(1)
     world.send("a", RequestVote("b", "a", 2, 2, 1))
@@ -575,7 +577,7 @@ def test_an_acknowledgement_of_what_is_not_durable_is_found(world: World) -> Non
     world.send("a", AppendEntriesResponse("b", "a", 1, False, 2))
     world.send("a", AppendEntriesResponse("b", "a", 1, True, 3))
 
-    with breaks("outbox", "up to 2 on disk only"):
+    with breaks("outbox", "its disk ends at index 2"):
         world.send("a", AppendEntriesResponse("b", "a", 1, False, 3))
 
 
@@ -601,9 +603,9 @@ def peer(**claims: Any) -> PeerStatus:
     [
         (peer(match=2), "match=2"),
         (peer(match=9, next=10), "match=9"),
-        (peer(inflight=257), "too much"),
-        (peer(inflight=1, inflight_size=18 << 20), "too much"),
-        (peer(state=PROBE, inflight=1), "probes more than once"),
+        (peer(inflight=257), "in-flight limits"),
+        (peer(inflight=1, inflight_size=18 << 20), "in-flight limits"),
+        (peer(state=PROBE, inflight=1), "in the probe state"),
         (peer(match=2, next=3), "b has 1 on disk"),
     ],
 )

@@ -68,7 +68,9 @@ def test_a_group_without_a_leader_has_nobody_to_put_it_to_sleep() -> None:
 
 
 def test_a_follower_that_never_catches_up_is_found() -> None:
-    with pytest.raises(InvariantBroken, match=r"liveness: no agreement: .*n3 follower .* log 1"):
+    with pytest.raises(
+        InvariantBroken, match=r"liveness: .* not converge .*n3 is follower .* last index 1"
+    ):
         check_agreement(cluster(Lagging))
 
 

@@ -253,7 +253,9 @@ class UnsyncedStorage(MemoryStorage):
 def test_a_storage_that_a_crash_empties_is_found() -> None:
     memory = Memory()
 
-    with pytest.raises(AssertionError, match=r"were written|is not"):
+    with pytest.raises(
+        AssertionError, match=r"lost writes|completed writes|but the written state is"
+    ):
         check_crashes(lambda disk: UnsyncedStorage(memory, disk), Random(1), lives=20)
 
 
@@ -266,7 +268,7 @@ def test_a_storage_that_makes_things_up_is_found() -> None:
 
     memory = Memory()
 
-    with pytest.raises(AssertionError, match="this state was never written"):
+    with pytest.raises(AssertionError, match="a state that was never written"):
         check_crashes(lambda disk: Inventive(memory, disk), Random(1), lives=20)
 
 
@@ -286,7 +288,7 @@ class BuffersUntilClosed(WalStorage):
 
 
 def test_what_is_written_at_the_end_of_a_life_only_is_found() -> None:
-    with pytest.raises(AssertionError, match=r"were written, \d+ are left"):
+    with pytest.raises(AssertionError, match=r"had completed, but only \d+ were recovered"):
         check_crashes(BuffersUntilClosed, Random(1), lives=20)
 
 
@@ -313,7 +315,7 @@ class Unsynced:
 
 
 def test_a_missing_sync_is_reported_as_documented(seed: int) -> None:
-    with pytest.raises(AssertionError, match=r"were written, (and|\d+ are left)"):
+    with pytest.raises(AssertionError, match=r"completed writes|lost writes"):
         check_crashes(lambda disk: SyncsNothing(disk, log_id=LOG), Random(seed), lives=100)
 
 

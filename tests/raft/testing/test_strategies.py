@@ -85,7 +85,7 @@ def test_a_server_that_fell_behind_restores_a_snapshot_over_its_state() -> None:
     play(
         [*steps, Wait(2.0), Propose(b"guest")], Cluster(seed=1, config=config, application=Counter)
     )
-    with pytest.raises(InvariantBroken, match="its snapshot forgets something"):
+    with pytest.raises(InvariantBroken, match="its snapshot omits some state"):
         play(
             [*steps, Wait(2.0), Propose(b"guest")],
             Cluster(seed=1, config=config, application=Merging),

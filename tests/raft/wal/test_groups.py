@@ -149,7 +149,7 @@ def test_misuse_raises():
         storage.snapshots("g")
     with pytest.raises(ValueError, match="empty"):
         storage.write([])
-    with pytest.raises(ValueError, match="does not continue"):
+    with pytest.raises(ValueError, match="is not contiguous"):
         write(storage, ("g", Persist(1, HardState(1), entries(1, first=5))))
     with pytest.raises(WalFailed):
         write(storage)

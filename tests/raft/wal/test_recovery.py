@@ -277,7 +277,7 @@ def test_segments_come_in_ascending_order() -> None:
     recovery = Recovery()
     recovery.begin(2)
 
-    with pytest.raises(ValueError, match="segment 2 after segment 2"):
+    with pytest.raises(ValueError, match="segment 2 follows segment 2"):
         recovery.begin(2)
 
 
@@ -467,7 +467,7 @@ def test_a_damaged_record_that_a_later_one_knows_to_be_durable_is_corruption() -
     damaged = bytearray(content)
     damaged[-1] ^= 1
 
-    with pytest.raises(WalCorrupted, match="record 2 was durable and can't be read") as corrupted:
+    with pytest.raises(WalCorrupted, match="record 2 was durable, but cannot be read") as corrupted:
         recover({1: bytes(damaged) + writer.mark()})
     assert corrupted.value.segment == 1
     assert corrupted.value.position == FIRST_SEGMENT_BYTES
@@ -571,13 +571,13 @@ EMPTY = encode_body(Body(HardState()))
 @pytest.mark.parametrize(
     ("records", "reason"),
     [
-        ([(RecordKind.PERSIST, 1, EMPTY)], "a record out of order"),
+        ([(RecordKind.PERSIST, 1, EMPTY)], "a record is out of order"),
         (
             [(RecordKind.SEGMENT, 1, EMPTY), (RecordKind.SEGMENT, 2, EMPTY)],
-            "a record out of order",
+            "a record is out of order",
         ),
-        ([(RecordKind.SEGMENT, 1, EMPTY), (RecordKind.MARK, 3, b"")], "a record out of order"),
-        ([(RecordKind.SEGMENT, 1, EMPTY), (RecordKind.PERSIST, 2, b"?")], "not the body"),
+        ([(RecordKind.SEGMENT, 1, EMPTY), (RecordKind.MARK, 3, b"")], "a record is out of order"),
+        ([(RecordKind.SEGMENT, 1, EMPTY), (RecordKind.PERSIST, 2, b"?")], "body is malformed"),
     ],
 )
 def test_records_that_no_writer_writes_are_corruption(
@@ -588,7 +588,7 @@ def test_records_that_no_writer_writes_are_corruption(
 
 
 def test_a_segment_that_begins_before_the_end_of_the_last_is_corruption() -> None:
-    with pytest.raises(WalCorrupted, match="a record out of order"):
+    with pytest.raises(WalCorrupted, match="a record is out of order"):
         recover(
             {
                 1: crafted((RecordKind.SEGMENT, 1, EMPTY), (RecordKind.MARK, 2, b"")),
@@ -603,12 +603,12 @@ def test_a_segment_of_another_log_is_refused() -> None:
     content = other.begin_segment()
     foreign = encode_preamble(bytes(16), 2) + content[PREAMBLE_BYTES:]
 
-    with pytest.raises(WalForeign, match="segment 2: of another log"):
+    with pytest.raises(WalForeign, match="segment 2: the segment belongs to another log"):
         recover({1: first, 2: foreign})
 
 
 def test_a_segment_under_another_name_is_refused() -> None:
-    with pytest.raises(WalForeign, match="segment 7: its preamble says segment 1") as refused:
+    with pytest.raises(WalForeign, match="preamble contains the segment number 1") as refused:
         recover({7: log_of()})
     assert refused.value.segment == 7
 
@@ -617,7 +617,7 @@ def test_a_log_of_a_later_version_is_refused(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr("raft.wal.records.FORMAT_VERSION", 2)
     later = log_of([persist(1, 1)])
 
-    with pytest.raises(WalForeign, match="segment 1: of version 2, not 1"):
+    with pytest.raises(WalForeign, match="segment 1: the segment has format version 2, expected 1"):
         recover({1: later})
 
 
@@ -625,5 +625,5 @@ def test_a_kind_of_record_that_a_later_release_wrote_is_refused() -> None:
     """It is not a torn tail: it may contain state that this server acknowledged."""
     later = crafted((RecordKind.SEGMENT, 1, EMPTY), (4, 2, b""))
 
-    with pytest.raises(WalForeign, match="segment 1: has a record of kind 4, which a later"):
+    with pytest.raises(WalForeign, match="the segment has a record of kind 4, which a later"):
         recover({1: later})

@@ -161,7 +161,7 @@ def test_a_search_that_is_too_costly_is_given_up(expression: str) -> None:
     for _ in range(3):  # the garbage of earlier tests may be collected meanwhile
         compiled = compile_expression(expression)
         began = time.process_time()
-        with pytest.raises(InvalidExpression, match=f"too-costly: more than {STEPS_MAX} steps"):
+        with pytest.raises(InvalidExpression, match=f"too-costly: .* more than {STEPS_MAX} steps"):
             compiled.search(LONGEST)
         times.append(time.process_time() - began)
 

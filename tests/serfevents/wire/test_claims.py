@@ -38,7 +38,7 @@ def test_an_array_that_is_cut_off_anywhere_is_refused(value: object, data: st.Da
     packed = msgpack.packb([value] * 16)  # the first header is a long one
     cut = data.draw(st.integers(1, len(packed) - 1))
 
-    with pytest.raises(ValueError, match="an array claims more elements than there are"):
+    with pytest.raises(ValueError, match="a msgpack array declares more elements than"):
         check_claims(packed[:cut])
 
 

@@ -151,7 +151,7 @@ def test_a_conflict_is_answered_with_what_is_known() -> None:
 
     assert decode_conflict_response(encode_conflict_response(known)) == known
     assert decode_conflict_response(encode_conflict_response(nowhere)) == nowhere
-    with pytest.raises(DecodeError, match="Tags is not a map"):
+    with pytest.raises(DecodeError, match="Tags must be a map"):
         decode_conflict_response(b"\x06\x81\xa4Tags\x01")
     with pytest.raises(DecodeError, match="unknown-type"):
         decode_conflict_response(b"")

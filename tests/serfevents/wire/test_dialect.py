@@ -45,7 +45,7 @@ def test_each_width_of_integers_has_its_own_form(value: int) -> None:
 
 @pytest.mark.parametrize("value", [-1, 2**64])
 def test_an_integer_that_does_not_fit_is_refused(value: int) -> None:
-    with pytest.raises(ValueError, match="is not within"):
+    with pytest.raises(ValueError, match="an unsigned integer must be from 0 to"):
         encode_uint(value)
 
 
@@ -71,19 +71,21 @@ def test_a_field_that_is_missing_or_nil_has_its_zero_value() -> None:
 
 @pytest.mark.parametrize("value", [-1, 256, True, 1.0, b"1", [], {}])
 def test_an_integer_field_of_another_type_or_out_of_range_is_refused(value: object) -> None:
-    with pytest.raises(DecodeError, match="bad-field: k is not within 0 to 255"):
+    with pytest.raises(
+        DecodeError, match="bad-field: the field k must be an integer from 0 to 255"
+    ):
         take_uint({b"k": value}, b"k", 255)
 
 
 @pytest.mark.parametrize("value", [1, True, 1.0, {}, [256], [-1], [True], [b"a"]])
 def test_a_bytes_field_of_another_type_is_refused(value: object) -> None:
-    with pytest.raises(DecodeError, match="bad-field: k is not bytes"):
+    with pytest.raises(DecodeError, match="bad-field: k must be a byte string"):
         take_raw({b"k": value}, b"k")
 
 
 @pytest.mark.parametrize("value", [0, 1, b"", [], 1.0])
 def test_a_bool_field_of_another_type_is_refused(value: object) -> None:
-    with pytest.raises(DecodeError, match="bad-field: k is not a bool"):
+    with pytest.raises(DecodeError, match="bad-field: the field k must be a bool"):
         take_bool({b"k": value}, b"k")
 
 
@@ -106,7 +108,7 @@ def test_bytes_behind_the_fields_are_ignored_or_kept() -> None:
 def test_a_list_field_is_read_or_refused() -> None:
     assert take_list({b"k": [1, b"x"]}, b"k") == [1, b"x"]
     assert take_list({b"k": None}, b"k") == take_list({}, b"k") == []
-    with pytest.raises(DecodeError, match="bad-field: k is not an array"):
+    with pytest.raises(DecodeError, match="bad-field: the field k must be an array"):
         take_list({b"k": b"x"}, b"k")
 
 
@@ -115,7 +117,7 @@ def test_a_signed_field_has_two_bounds(value: int, fits: bool) -> None:
     if fits:
         assert take_int({b"k": value}, b"k", -5, 9) == value
     else:
-        with pytest.raises(DecodeError, match="k is not within -5 to 9"):
+        with pytest.raises(DecodeError, match="k must be an integer from -5 to 9"):
             take_int({b"k": value}, b"k", -5, 9)
 
 
@@ -162,7 +164,7 @@ def test_a_message_above_the_limit_is_not_built() -> None:
     assert decode_fields(largest) == {b"k": 1}
     bomb = b"\x81\xa1k\xdd" + (MESSAGE_SIZE_MAX).to_bytes(4, "big") + bytes(MESSAGE_SIZE_MAX)
 
-    with pytest.raises(DecodeError, match="too-large: a message of 131080 bytes"):
+    with pytest.raises(DecodeError, match="too-large: the message has 131080 bytes"):
         decode_fields(bomb)
 
 

@@ -250,7 +250,7 @@ def test_a_message_is_read_field_by_field_and_written_byte_by_byte(vector: Any) 
 
     assert described(message) == expected(vector["type"], vector["fields"])
     if isinstance(message, Query) and message.timeout < 0:
-        with pytest.raises(ValueError, match="is not within"):
+        with pytest.raises(ValueError, match="an unsigned integer must be from 0 to"):
             encode(message)
     elif vector["name"] == "conflict-response/unknown":
         assert encode_conflict_response(None) == wire
