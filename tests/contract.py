@@ -12,13 +12,13 @@ What it must never know: any package. A machine plugs in with a few lines:
     )
 
     @given(logs(PACKETS, COMMANDS))          # tests/strategies.py
-    def test_it_obeys_the_contract(log: list[Call]) -> None:
+    def test_the_state_machine_obeys_the_contract(log: list[Call]) -> None:
         BATTERY.check(log)
 
     def trace() -> list[Step]:
         return BATTERY.trace(LOG)
 
-    def test_it_is_the_same_under_any_hash_seed() -> None:
+    def test_the_trace_is_the_same_under_any_hash_seed() -> None:
         assert_same_under_hash_seeds(trace)
 
 The ten rules of docs/concepts/contract.md in seventeen, as they are cited here and in tests:

@@ -200,7 +200,7 @@ def test_a_field_of_a_wrong_type_is_refused_and_changes_nothing(command: Command
 
 @pytest.mark.slow
 @pytest.mark.parametrize("command", OPERATIONS, ids=short)
-def test_it_is_refused_in_a_transaction_as_well(command: Operation) -> None:
+def test_a_malformed_command_is_also_refused_in_a_transaction(command: Operation) -> None:
     store = seed()
 
     for wrong in wrong_of(command):
@@ -258,7 +258,7 @@ def test_a_program_that_applies_a_malformed_command_gets_an_exception(
     ],
     ids=short,
 )
-def test_it_hears_what_to_do(wrong: Command, advice: str) -> None:
+def test_a_type_error_includes_the_remedy(wrong: Command, advice: str) -> None:
     with pytest.raises(TypeError, match=re.escape(advice)):
         Store().apply(wrong)
 

@@ -47,7 +47,7 @@ def test_durations_grow_with_the_score(score: int, scaled: float) -> None:
     assert health.scale(0.5) == scaled
 
 
-def test_it_agrees_with_hashicorps_implementation() -> None:
+def test_awareness_matches_hashicorps_implementation() -> None:
     vector = json.loads(VECTORS.read_text())["functions"]["awareness"]
     health = Awareness(limit=vector["max"])
 

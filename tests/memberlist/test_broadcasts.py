@@ -139,7 +139,7 @@ def test_batches_under_a_transmit_limit() -> None:
     assert [len(take(waiting, 80, limit=limit)) for _ in range(4)] == [3, 3, 2, 0]
 
 
-def test_it_agrees_with_hashicorps_queue() -> None:
+def test_the_queue_matches_hashicorps_queue() -> None:
     vector = FUNCTIONS["broadcast_queue"]
     waiting = BroadcastQueue()
     for text in vector["queued"]:
@@ -153,7 +153,7 @@ def test_it_agrees_with_hashicorps_queue() -> None:
         assert len(waiting) == call["left"]
 
 
-def test_it_agrees_with_hashicorps_queue_but_loses_nothing() -> None:
+def test_the_queue_matches_hashicorps_queue_but_loses_no_broadcast() -> None:
     """Several transmits, with supersession.
 
     HashiCorp's queue restarts its numbers when a packet takes everything that waits; so `AAAA`

@@ -108,7 +108,7 @@ def test_no_number_may_be_negative_or_not_finite(knob: str, value: float) -> Non
 
 @pytest.mark.parametrize("knob", NUMBERS)
 @pytest.mark.parametrize("value", ["1", None, True])
-def test_what_is_no_number_is_refused(knob: str, value: object) -> None:
+def test_a_non_numeric_setting_is_rejected(knob: str, value: object) -> None:
     with pytest.raises(TypeError, match=f"^{knob} must be a number"):
         make(**{knob: value})
 

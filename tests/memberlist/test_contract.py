@@ -224,14 +224,14 @@ commands = st.one_of(
 @example([call("leave", timeout=0.3), call("rejoin", now=0.1), call("leave", now=9.0)])
 @example([call("leave", timeout=0.3), call("handle_timeout", now=5.0), call("rejoin", now=5.0)])
 @example([call("join", [(f"10.3.0.{number}", 7946) for number in range(1, 11)]), call("leave")])
-def test_it_obeys_the_contract(log: list[Call]) -> None:
+def test_the_state_machine_obeys_the_contract(log: list[Call]) -> None:
     battery().check(log)
 
 
 @pytest.mark.slow
 @at_most(15)
 @given(logs(datagrams, stream_reports, commands, size_max=20, step_max=2.0))
-def test_it_obeys_the_contract_with_label_and_keys(log: list[Call]) -> None:
+def test_the_contract_holds_with_a_label_and_encryption(log: list[Call]) -> None:
     battery(keys=(KEY,)).check(log)
 
 
@@ -324,7 +324,7 @@ def trace() -> Iterable[Step]:
 
 
 @pytest.mark.slow
-def test_it_is_the_same_under_any_hash_seed() -> None:
+def test_the_trace_is_the_same_under_any_hash_seed() -> None:
     steps = list(trace())
 
     assert len(steps) > 400

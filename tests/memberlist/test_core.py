@@ -12,7 +12,7 @@ def core(*, awareness_max: int = 8) -> Core:
     return Core("a", Config.lan(awareness_max=awareness_max), random.Random(1), 5.0)
 
 
-def test_it_begins_at_the_callers_time_with_nothing_to_say() -> None:
+def test_the_core_starts_at_the_callers_time_without_outputs() -> None:
     made = core()
 
     assert (made.now, list(made.outputs), made.timers.next()) == (5.0, [], None)
@@ -71,7 +71,7 @@ def test_the_clock_accepts_any_number_type_and_never_goes_back() -> None:
 
 
 @pytest.mark.parametrize("now", [float("nan"), float("inf"), 1e15])
-def test_what_is_no_time_changes_nothing(now: float) -> None:
+def test_an_invalid_time_changes_nothing(now: float) -> None:
     shared = core()
 
     with pytest.raises(ValueError, match="now must be finite"):

@@ -35,7 +35,7 @@ def names(nodes: Iterable[Node]) -> list[str]:
 # --- records ---------------------------------------------------------------------------------
 
 
-def test_it_knows_us_and_whom_it_was_given_in_order() -> None:
+def test_the_table_lists_the_initial_members_and_the_local_member_in_order() -> None:
     members = table("c", "b")
 
     assert names(members) == ["c", "b", "a"]

@@ -74,7 +74,7 @@ def test_an_ip_of_another_size_is_refused(size: int) -> None:
         unpack_ip(bytes(size))
 
 
-def test_what_is_no_ip_is_refused() -> None:
+def test_an_invalid_ip_address_is_rejected() -> None:
     with pytest.raises(ValueError, match="does not appear to be an IPv4 or IPv6 address"):
         pack_ip("localhost")
 
@@ -117,6 +117,6 @@ def test_an_address_is_read_in_every_form_that_people_type(
         ("host:65536", "from 1 to 65535, not 65536"),
     ],
 )
-def test_what_is_no_address_is_refused_with_a_reason(text: str, complaint: str) -> None:
+def test_an_invalid_address_is_rejected_with_a_reason(text: str, complaint: str) -> None:
     with pytest.raises(ValueError, match=complaint):
         parse_address(text, 7946)

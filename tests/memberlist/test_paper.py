@@ -374,7 +374,7 @@ def test_the_timeout_starts_at_beta_times_alpha_log_n(alpha: int, beta: int, n: 
     assert event.evidence.timeout == pytest.approx(minimum * (beta if alpha > 2 else 1))
 
 
-def test_it_falls_to_the_minimum_with_k_independent_suspicions() -> None:
+def test_the_timeout_falls_to_the_minimum_with_k_independent_suspicions() -> None:
     """Lifeguard, LHA-Suspicion: max(Min, Max - (Max - Min) log(C + 1) / log(K + 1))."""
     falls = [suspicion_timeout(c, expected=3, minimum=10.0, maximum=60.0) for c in range(5)]
 

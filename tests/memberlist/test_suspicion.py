@@ -63,7 +63,7 @@ def test_the_remaining_time_agrees_with_hashicorps() -> None:
         assert remaining == pytest.approx(row["remaining_ns"] / 1e9, abs=1e-9), row
 
 
-def test_it_falls_from_the_maximum_to_the_minimum() -> None:
+def test_the_timeout_falls_from_the_maximum_to_the_minimum() -> None:
     timeouts = [suspicion_timeout(c, expected=3, minimum=0.5, maximum=2.0) for c in range(5)]
 
     assert timeouts == [2.0, 1.25, 0.811, 0.5, 0.5]
@@ -131,7 +131,7 @@ def test_confirmations_are_wanted_where_enough_others_could_give_them(
 # --- one suspicion ---------------------------------------------------------------------------
 
 
-def test_it_begins_with_the_maximum() -> None:
+def test_the_timeout_starts_at_the_maximum() -> None:
     assert suspicion().timeout == 30.0
     assert suspicion().deadline == 130.0
 

@@ -285,14 +285,14 @@ def test_a_priority_has_a_range(value: int) -> None:
         b"\x96\x01\x0a\xa1a\xa1b\x00\x81\x90\x00",
     ],
 )
-def test_what_is_no_message_at_all_is_refused(data: bytes) -> None:
+def test_data_that_is_not_a_message_is_rejected(data: bytes) -> None:
     with pytest.raises(DecodeError, match="malformed") as refused:
         decode(data)
     assert refused.value.reason == "malformed"
 
 
 @pytest.mark.parametrize("data", [b"\x91\x01", b"\x95\x01\xc0\xc0\xc0\xc0"])
-def test_what_is_no_batch_is_refused(data: bytes) -> None:
+def test_an_invalid_batch_is_rejected(data: bytes) -> None:
     with pytest.raises(DecodeError, match="malformed"):
         decode_batch(data)
 

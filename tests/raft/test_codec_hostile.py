@@ -75,7 +75,7 @@ def decoded(function: Callable[[bytes], Any], data: bytes) -> Any:
 
 
 @given(hostile(ENCODED) | crafted())
-def test_what_is_taken_for_a_message_is_one(data: bytes) -> None:
+def test_any_decoded_message_round_trips(data: bytes) -> None:
     message = decoded(decode, data)
 
     if message is not None:
@@ -83,7 +83,7 @@ def test_what_is_taken_for_a_message_is_one(data: bytes) -> None:
 
 
 @given(hostile(BATCHES))
-def test_what_is_taken_for_a_batch_is_one(data: bytes) -> None:
+def test_any_decoded_batch_round_trips(data: bytes) -> None:
     batch = decoded(decode_batch, data)
 
     if batch is not None:
@@ -91,7 +91,7 @@ def test_what_is_taken_for_a_batch_is_one(data: bytes) -> None:
 
 
 @given(hostile(ENTRIES))
-def test_what_is_taken_for_entries_are_some(data: bytes) -> None:
+def test_any_decoded_entries_round_trip(data: bytes) -> None:
     entries = decoded(decode_entries, data)
 
     if entries is not None:

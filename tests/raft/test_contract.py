@@ -279,7 +279,7 @@ ELECTION = [
 
 @at_most(40)
 @given(logs(network, network, disk, commands, size_max=25, step_max=1.0))
-def test_it_obeys_the_contract(log: list[Call]) -> None:
+def test_the_state_machine_obeys_the_contract(log: list[Call]) -> None:
     battery().check(log)
 
 
@@ -427,7 +427,7 @@ def trace() -> Iterable[Step]:
     return battery().trace(log)
 
 
-def test_it_is_the_same_under_any_hash_seed() -> None:
+def test_the_trace_is_the_same_under_any_hash_seed() -> None:
     steps = list(trace())
 
     assert len(steps) > 100

@@ -63,7 +63,7 @@ def test_byte_strings_survive_their_column(strings: list[bytes]) -> None:
 
 
 @pytest.mark.parametrize("column", [b"1234567", "12345678", None, 8, [1]])
-def test_what_is_no_column_of_numbers_is_refused(column: bytes) -> None:
+def test_an_invalid_column_of_numbers_is_rejected(column: bytes) -> None:
     with pytest.raises(ValueError, match="a packed list of integers"):
         unpack_numbers(column)
 
@@ -72,7 +72,7 @@ def test_what_is_no_column_of_numbers_is_refused(column: bytes) -> None:
     ("lengths", "blob"),
     [(b"\1\0\0", b"x"), ("\1\0\0\0", b"x"), (b"\1\0\0\0", "x"), (None, b""), (b"", None)],
 )
-def test_what_is_no_column_of_strings_is_refused(lengths: bytes, blob: bytes) -> None:
+def test_an_invalid_column_of_strings_is_rejected(lengths: bytes, blob: bytes) -> None:
     with pytest.raises(ValueError, match="a packed list of byte strings"):
         unpack_strings(lengths, blob)
 
@@ -155,7 +155,7 @@ def replaced(column: int, value: object) -> list[object]:
         (7, bytes(len(CONFIGURATION.encode())), "the encoded configuration"),
     ],
 )
-def test_what_is_no_entries_is_refused(column: int, value: object, reason: str) -> None:
+def test_invalid_packed_entries_are_rejected(column: int, value: object, reason: str) -> None:
     with pytest.raises(ValueError, match=reason):
         unpack_entries(replaced(column, value))
 

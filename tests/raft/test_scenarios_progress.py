@@ -174,7 +174,7 @@ def test_a_probe_that_was_lost_is_sent_again() -> None:
     assert len(again) == 1
 
 
-def test_who_is_not_the_leader_says_who_is() -> None:
+def test_a_follower_drops_a_proposal_and_names_the_leader() -> None:
     servers = led()
 
     with pytest.raises(ProposalDropped) as caught:
@@ -183,7 +183,7 @@ def test_who_is_not_the_leader_says_who_is() -> None:
     assert (caught.value.reason, caught.value.leader) == (Drop.NOT_LEADER, "a")
 
 
-def test_who_is_removed_and_has_everything_is_told_so_at_once() -> None:
+def test_an_up_to_date_server_learns_of_its_removal_immediately() -> None:
     """Otherwise it would campaign forever, because it receives no more messages."""
     servers = led()
     servers.isolate("b")

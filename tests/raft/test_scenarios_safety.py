@@ -196,7 +196,7 @@ def test_a_quorum_that_shrinks_commits_what_it_has_at_once() -> None:
 # --- elections
 
 
-def test_who_lacks_what_is_committed_is_not_elected() -> None:
+def test_a_server_that_lacks_a_committed_entry_is_not_elected() -> None:
     servers = led(config=PLAIN)
     servers.isolate("c")
     log_id = servers["a"].propose(b"x", servers.now)
@@ -279,7 +279,7 @@ def test_a_joint_configuration_elects_by_both_majorities() -> None:
     assert (by_one_half, servers.leaders()) == ([], ["a"])
 
 
-def test_who_misses_its_leader_names_none() -> None:
+def test_an_isolated_follower_reports_no_leader() -> None:
     servers = led()
     servers.isolate("b")
 

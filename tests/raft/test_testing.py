@@ -685,7 +685,7 @@ def test_a_misspelt_input_is_refused_with_the_nearest() -> None:
         (lambda cluster: play([Call("n9", "read")], cluster), "no node is named 'n9'"),
     ],
 )
-def test_what_would_silently_do_nothing_is_refused(use: Any, named: str) -> None:
+def test_a_call_that_would_silently_do_nothing_raises(use: Any, named: str) -> None:
     cluster = founded()
 
     with pytest.raises((TypeError, ValueError, AttributeError), match=named):

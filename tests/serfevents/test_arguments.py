@@ -15,7 +15,7 @@ from serfevents.arguments import (
 )
 
 
-def test_what_is_right_comes_back() -> None:
+def test_valid_arguments_are_returned() -> None:
     assert check_bytes(b"x", "it") == b"x"
     assert check_text("x", "it") == "x"
     assert check_name("x" * 128) == "x" * 128

@@ -41,7 +41,9 @@ def test_a_changed_copy_is_checked_again() -> None:
         ({"user_quiescent_period": 1.0}, ValueError),
     ],
 )
-def test_what_makes_no_sense_is_refused(changes: dict[str, Any], refusal: type[Exception]) -> None:
+def test_an_invalid_configuration_is_rejected(
+    changes: dict[str, Any], refusal: type[Exception]
+) -> None:
     with pytest.raises(refusal):
         Config(**changes)
 

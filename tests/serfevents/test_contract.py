@@ -266,13 +266,13 @@ commands = st.one_of(
 
 @at_most(30)
 @given(logs(received, received, merged, memberlist, reports, commands, size_max=20, step_max=2.0))
-def test_it_obeys_the_contract(log: list[Call]) -> None:
+def test_the_state_machine_obeys_the_contract(log: list[Call]) -> None:
     battery().check(log)
 
 
 @at_most(20)
 @given(logs(received, merged, memberlist, reports, commands, size_max=20, step_max=1.0))
-def test_it_obeys_the_contract_when_it_gathers_and_remembers(log: list[Call]) -> None:
+def test_the_contract_holds_with_coalescing_and_snapshots(log: list[Call]) -> None:
     battery(coalescing=True).check(log)
 
 
@@ -357,7 +357,7 @@ def trace() -> Iterable[Step]:
     return [*battery(coalescing=True).trace(log), *battery(keyed=True).trace(log)]
 
 
-def test_it_is_the_same_under_any_hash_seed() -> None:
+def test_the_trace_is_the_same_under_any_hash_seed() -> None:
     steps = list(trace())
 
     assert len(steps) > 400

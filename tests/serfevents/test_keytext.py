@@ -10,7 +10,7 @@ from serfevents.keytext import decode_key, encode_key
 
 
 @given(st.binary(max_size=40))
-def test_it_is_standard_base64(key: bytes) -> None:
+def test_keys_are_encoded_as_standard_base64(key: bytes) -> None:
     text = encode_key(key)
 
     assert text == base64.b64encode(key).decode()
@@ -18,6 +18,6 @@ def test_it_is_standard_base64(key: bytes) -> None:
 
 
 @pytest.mark.parametrize("text", ["a", "ab", "abc", "ab=c", "a===", "!aaa", "====", "AB==", "AAB="])
-def test_what_is_none_is_refused(text: str) -> None:
+def test_invalid_base64_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="not valid base64"):
         decode_key(text)

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from serfevents.lamport import LTIME_MAX, LamportClock
 
 
-def test_it_begins_at_0_and_counts() -> None:
+def test_the_clock_starts_at_0_and_increments() -> None:
     clock = LamportClock()
 
     assert clock.time == 0
@@ -14,7 +14,7 @@ def test_it_begins_at_0_and_counts() -> None:
     assert clock.time == 1
 
 
-def test_it_moves_ahead_of_what_it_sees_and_never_back() -> None:
+def test_the_clock_advances_past_witnessed_times_and_never_decreases() -> None:
     clock = LamportClock()
 
     assert clock.witness(41) == 42

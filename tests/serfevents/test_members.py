@@ -37,7 +37,7 @@ def test_mapped_ipv4_is_unpacked_as_ipv4() -> None:
 
 
 @pytest.mark.parametrize("packed", [b"", b"abc", bytes(5), bytes(17)])
-def test_what_is_no_ip_is_refused(packed: bytes) -> None:
+def test_an_invalid_ip_address_is_rejected(packed: bytes) -> None:
     with pytest.raises(DecodeError, match="bad-address"):
         unpack_ip(packed)
 

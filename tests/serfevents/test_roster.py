@@ -105,7 +105,9 @@ steps = st.tuples(
 
 
 @given(st.lists(steps, max_size=60))
-def test_it_is_consistent_after_anything(log: list[tuple[str, str, str, Any]]) -> None:
+def test_the_roster_is_consistent_after_any_sequence_of_operations(
+    log: list[tuple[str, str, str, Any]],
+) -> None:
     table = Roster()
     model: dict[str, tuple[str, Status]] = {}
 

@@ -133,7 +133,7 @@ def test_the_only_key_may_be_rotated_to_itself() -> None:
         (KeyChange.REMOVE, Stage.REMOVE),
     ],
 )
-def test_it_stops_where_a_member_fails_and_another_member_can_resume_it(
+def test_a_rotation_stops_at_the_failed_stage_and_another_member_can_resume_it(
     broken: KeyChange, stage: Stage
 ) -> None:
     cluster = Cluster()
@@ -274,7 +274,7 @@ def test_one_rotation_runs_at_a_time() -> None:
     assert a.rotation == Rotation(NEW)
 
 
-def test_it_stops_when_the_member_ends() -> None:
+def test_a_rotation_stops_when_the_member_shuts_down() -> None:
     cluster = Cluster()
     a = cluster.members["a"]
     a.rotate_keys(NEW, 0.0)

@@ -64,7 +64,7 @@ def number_of(made: SerfEvents) -> int:
 # --- what it is ------------------------------------------------------------------------------
 
 
-def test_it_exposes_its_own_identity() -> None:
+def test_a_member_exposes_its_identity() -> None:
     a = machine("a", tags={"role": "web"}, event_buffer=4)
 
     assert (a.name, a.own.address, a.config.event_buffer) == ("a", address("a"), 4)
@@ -378,7 +378,7 @@ def test_an_unexpected_report_is_ignored() -> None:
     assert not a.is_over
 
 
-def test_it_leaves_once() -> None:
+def test_a_second_leave_raises() -> None:
     a = machine("a", knows="b")
     a.leave(0.0)
 

@@ -12,7 +12,7 @@ from serfevents import PayloadTooLarge, decode_tags, encode_tags
 
 @pytest.mark.slow
 @given(st.dictionaries(st.text(max_size=8), st.text(max_size=8), max_size=8))
-def test_what_is_written_is_read(tags: dict[str, str]) -> None:
+def test_encoding_and_decoding_round_trip(tags: dict[str, str]) -> None:
     assert decode_tags(encode_tags(tags, 5)) == tags
 
 

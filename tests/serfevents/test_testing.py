@@ -481,7 +481,7 @@ def test_keys_are_installed_used_and_removed_by_everybody() -> None:
 
 
 @pytest.mark.parametrize("method", ["use_key", "remove_key"])
-def test_what_is_not_in_a_keyring_is_an_error(method: str) -> None:
+def test_a_key_that_is_not_in_the_keyring_is_an_error(method: str) -> None:
     made = cluster(2, keys=[KEY])
 
     made.call("n1", method, OTHER)
@@ -558,6 +558,6 @@ def test_calls_to_a_crashed_member_or_an_unknown_input_are_rejected() -> None:
         (lambda made: Cluster(seed=cast("Any", None)), "seed must be a number"),
     ],
 )
-def test_what_would_silently_do_nothing_is_refused(use: Any, named: str) -> None:
+def test_a_call_that_would_silently_do_nothing_raises(use: Any, named: str) -> None:
     with pytest.raises((TypeError, ValueError, AttributeError), match=named):
         use(cluster())

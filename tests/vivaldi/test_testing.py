@@ -48,7 +48,7 @@ def test_a_matrix_is_read_from_text() -> None:
 
 
 @pytest.mark.parametrize("text", ["0 1\n1 0 2", "0 1", "0 x\nx 0"])
-def test_what_is_no_matrix_is_refused(text: str) -> None:
+def test_an_invalid_matrix_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"the matrix has|could not convert"):
         parse_matrix(text)
 

@@ -140,7 +140,7 @@ def write(value: object) -> str:
 
 @pytest.mark.slow
 @given(st.dictionaries(NAMES, VALUES, max_size=4))
-def test_what_is_written_is_read(values: dict[str, object]) -> None:
+def test_encoding_and_decoding_round_trip(values: dict[str, object]) -> None:
     inner = write(values)[1:-1]
 
     assert read(inner) == read(json.dumps(values)) == values

@@ -228,5 +228,5 @@ LABELS = st.text(st.characters(exclude_categories=["Cs"]), max_size=20)
 
 
 @given(st.lists(st.builds(Rule, st.just("key"), LABELS, st.sampled_from(Level), st.booleans())))
-def test_what_is_written_is_read(rules: list[Rule]) -> None:
+def test_encoding_and_decoding_round_trip(rules: list[Rule]) -> None:
     assert parse_rules("\n".join(map(str, rules))) == tuple(rules)

@@ -57,7 +57,7 @@ def read(stream: bytes, piece: int = 1 << 20) -> list[Frame]:
     st.booleans(),
     st.integers(1, 100),
 )
-def test_what_is_written_is_read_in_pieces_of_any_size(
+def test_frames_round_trip_in_pieces_of_any_size(
     frames: list[Frame], compress: bool, piece: int
 ) -> None:
     stream = written(frames, compress=compress)

@@ -57,7 +57,7 @@ def opened(data: bytes) -> Store:
     return reader.finish()
 
 
-def test_it_opens_with_more_in_every_section() -> None:
+def test_a_snapshot_opens_with_extra_data_in_every_section() -> None:
     store = busy_store()
     data = b"".join(SnapshotWriter(store.view()))
     tags = {tag for tag, _ in FrameReader().feed(data)}
@@ -70,7 +70,7 @@ def test_it_opens_with_more_in_every_section() -> None:
 
 
 @pytest.mark.parametrize("section", SECTIONS)
-def test_it_opens_with_one_more_field_in_the_rows_of_a_section(section: str) -> None:
+def test_a_snapshot_opens_with_an_extra_field_in_the_rows_of_a_section(section: str) -> None:
     store = busy_store()
 
     def longer(tag: int, elements: list[Any]) -> list[Any]:

@@ -33,7 +33,7 @@ def test_a_limit_takes_the_first_and_in_reverse_the_last() -> None:
 
 
 @pytest.mark.slow
-def test_it_is_a_sorted_list_over_many_random_changes(seed: int) -> None:
+def test_ordered_keys_match_a_sorted_list_over_many_random_changes(seed: int) -> None:
     rng = Random(seed)
     keys, model = OrderedKeys(), set[str]()
     for step in range(20_000):
@@ -54,7 +54,7 @@ def test_it_is_a_sorted_list_over_many_random_changes(seed: int) -> None:
 
 
 @given(st.lists(WORDS, unique=True), WORDS, st.none() | WORDS, st.none() | st.integers(0, 5))
-def test_it_agrees_with_a_scan(
+def test_range_queries_agree_with_a_scan(
     words: list[str], low: str, high: str | None, limit: int | None
 ) -> None:
     keys = OrderedKeys()

@@ -398,7 +398,7 @@ def test_calls_to_a_crashed_member_or_an_unknown_input_are_rejected() -> None:
         (lambda cluster: play([Crash("n9")], cluster), "no node is named 'n9'"),
     ],
 )
-def test_what_would_silently_do_nothing_is_refused(use: Any, named: str) -> None:
+def test_a_call_that_would_silently_do_nothing_raises(use: Any, named: str) -> None:
     cluster = Cluster(seed=1)
     cluster.start(3)
 

@@ -110,7 +110,7 @@ def test_bytes_behind_the_fields_are_ignored_unless_one_value_is_asked_for() -> 
 @pytest.mark.parametrize(
     "data", [b"", b"\x01", b"\x90", b"\xa1k", b"\x81\xa1k", b"\xc1", b"\x91\x90\x01"]
 )
-def test_what_is_not_a_map_is_malformed(data: bytes) -> None:
+def test_a_message_body_that_is_not_a_map_is_malformed(data: bytes) -> None:
     with pytest.raises(DecodeError, match="malformed"):
         decode_fields(data)
 

@@ -78,7 +78,7 @@ def test_one_single_change_is_simple_and_two_are_joint() -> None:
     assert Change([AddVoter("n1"), RemoveMember("n2")]).enters_joint
 
 
-def test_what_is_not_a_single_change_is_refused() -> None:
+def test_an_element_that_is_not_a_single_change_is_rejected() -> None:
     with pytest.raises(TypeError, match=r"must be a single change, such as .* not str"):
         Change(["n1"])  # type: ignore[list-item] # the mistake under test
 

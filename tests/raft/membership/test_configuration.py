@@ -525,7 +525,7 @@ def test_an_encoded_configuration_looks_like_this() -> None:
         [1, ["a"], [], ["a"], [], [], False],
     ],
 )
-def test_what_is_no_encoded_configuration_is_refused(elements: object) -> None:
+def test_an_invalid_encoded_configuration_is_rejected(elements: object) -> None:
     with pytest.raises(ValueError, match="the encoded configuration"):
         Configuration.decode(msgpack.packb(elements))
 

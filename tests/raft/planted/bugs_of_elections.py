@@ -34,7 +34,7 @@ BUGS = (
             ),
         ),
         (
-            "test_scenarios_safety::test_who_lacks_what_is_committed_is_not_elected",
+            "test_scenarios_safety::test_a_server_that_lacks_a_committed_entry_is_not_elected",
             "test_paper::test_5_4_1_only_one_whose_log_is_as_up_to_date_gets_a_vote",
             "test_scenarios_safety::test_two_halves_of_a_changed_cluster_never_decide_apart",
         ),
@@ -313,7 +313,7 @@ BUGS = (
         "pre-candidate-keeps-leader",
         "A pre-candidate still names the leader that it misses.",
         (Edit(_ELECTIONS + "_become_pre_candidate", "core.follow(None)", "pass"),),
-        ("test_scenarios_safety::test_who_misses_its_leader_names_none",),
+        ("test_scenarios_safety::test_an_isolated_follower_reports_no_leader",),
     ),
     Bug(
         "voters-without-stickiness",
@@ -412,7 +412,9 @@ BUGS = (
         "regressed-server-votes",
         "A server that lost acknowledged entries votes: for one that lacks them, too.",
         (Edit(_ELECTIONS + "_refusal", "if core.regressed:", "if False:"),),
-        ("server.test_following::test_it_neither_votes_nor_campaigns_even_after_a_restart",),
+        (
+            "server.test_following::test_a_regressed_server_neither_votes_nor_campaigns_even_after_a_restart",
+        ),
     ),
     Bug(
         "no-patience-after-restart",

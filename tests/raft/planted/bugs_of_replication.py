@@ -381,8 +381,8 @@ BUGS = (
             ),
         ),
         (
-            "server.test_following::test_it_is_told_once_what_is_lost",
-            "server.test_following::test_it_neither_votes_nor_campaigns_even_after_a_restart",
+            "server.test_following::test_a_log_regression_is_reported_once",
+            "server.test_following::test_a_regressed_server_neither_votes_nor_campaigns_even_after_a_restart",
         ),
     ),
     Bug(

@@ -102,7 +102,7 @@ BUGS = (
         "leader-not-named",
         "Who does not lead keeps to itself who does.",
         (Edit("raft.raft:Raft.propose", "raise NotLeader(core.leader)", "raise NotLeader"),),
-        ("test_scenarios_progress::test_who_is_not_the_leader_says_who_is",),
+        ("test_scenarios_progress::test_a_follower_drops_a_proposal_and_names_the_leader",),
     ),
     Bug(
         "leaves-without-a-word",
@@ -117,7 +117,7 @@ BUGS = (
         "removed-without-a-word",
         "Who is removed and has everything never learns that it is: it campaigns for ever.",
         (Edit(_REPLICATION + "update_members", "self._say_goodbye(peer, peer.match)", "pass"),),
-        ("test_scenarios_progress::test_who_is_removed_and_has_everything_is_told_so_at_once",),
+        ("test_scenarios_progress::test_an_up_to_date_server_learns_of_its_removal_immediately",),
     ),
     Bug(
         "leaves-at-every-change",

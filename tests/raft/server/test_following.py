@@ -266,7 +266,7 @@ def test_a_follower_that_lost_its_tail_is_told_and_gets_it_again() -> None:
     assert servers.applied["c"] == [(3, b"x"), (4, b"y")]
 
 
-def test_it_neither_votes_nor_campaigns_even_after_a_restart() -> None:
+def test_a_regressed_server_neither_votes_nor_campaigns_even_after_a_restart() -> None:
     servers = forgetful()
     servers.advance(0.5)
     servers.restart("c")
@@ -278,7 +278,7 @@ def test_it_neither_votes_nor_campaigns_even_after_a_restart() -> None:
     assert servers["c"].next_timeout() is None
 
 
-def test_it_may_again_once_it_was_a_learner() -> None:
+def test_demotion_to_learner_clears_a_log_regression() -> None:
     servers = forgetful()
     servers.advance(0.5)
 
@@ -388,7 +388,7 @@ def test_a_regressed_server_that_stays_a_voter_is_not_trusted_again() -> None:
     assert server.status().regressed
 
 
-def test_it_is_told_once_what_is_lost() -> None:
+def test_a_log_regression_is_reported_once() -> None:
     servers = forgetful()
     for _ in range(2):
         servers["c"].receive(Heartbeat("c", "a", 2, 4, 4), servers.now)

@@ -39,7 +39,7 @@ def test_a_request_survives(request_: Request) -> None:
         {},
     ],
 )
-def test_what_is_no_request_is_refused(elements: object) -> None:
+def test_an_invalid_request_is_rejected(elements: object) -> None:
     with pytest.raises(ValueError, match="not a request"):
         decode_request(msgpack.packb(elements))
 

@@ -248,7 +248,7 @@ def test_no_entry_is_applied_twice() -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\x92\x01\x03", b"\x92\x02\x00"])
-def test_what_is_no_request_is_malformed_and_changes_nothing(data: bytes) -> None:
+def test_an_invalid_request_is_malformed_and_changes_nothing(data: bytes) -> None:
     replica = Replica()
     before = replica.sessions.export()
 
@@ -334,7 +334,7 @@ def numbers(*values: int) -> bytes:
         {"blob": None},
     ],
 )
-def test_what_is_no_table_is_refused(changes: dict[str, object]) -> None:
+def test_an_invalid_session_table_is_rejected(changes: dict[str, object]) -> None:
     assert Sessions.restore(exported()).export() == exported()
 
     with pytest.raises(ValueError, match="the exported session table"):
@@ -354,7 +354,7 @@ def test_a_table_of_a_newer_version_is_refused_by_name() -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\x90", b"\x01"])
-def test_what_is_no_array_is_no_table(data: bytes) -> None:
+def test_a_session_table_that_is_not_an_array_is_rejected(data: bytes) -> None:
     with pytest.raises(ValueError, match="the exported session table"):
         Sessions.restore(data)
 

@@ -141,7 +141,7 @@ ELECTION = [
 @pytest.mark.parametrize(("names", "prefix"), [(THREE, []), (THREE, ELECTION), (("a",), [])])
 @at_most(12)
 @given(log=logs(inputs, size_max=18, step_max=0.6))
-def test_it_obeys_the_contract(names, prefix, log):
+def test_the_state_machine_obeys_the_contract(names, prefix, log):
     battery(names).check([*prefix, *(evolve(each, now=each.now + 0.7) for each in log)])
 
 
@@ -166,5 +166,5 @@ def test_a_busy_leader_obeys_the_contract():
 
 
 @pytest.mark.slow
-def test_it_is_the_same_under_any_hash_seed():
+def test_the_trace_is_the_same_under_any_hash_seed():
     assert_same_under_hash_seeds(trace)

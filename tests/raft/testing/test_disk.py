@@ -52,7 +52,7 @@ def test_entries_replace_those_that_were_there() -> None:
     assert [found.term_at(index) for index in (0, 1, 2, 3)] == [None, 1, 2, None]
 
 
-def test_what_is_not_synced_is_not_durable() -> None:
+def test_an_unsynced_write_is_not_durable() -> None:
     found = disk(persist(1, entries(1)))
     found.write(persist(2, entries(1, first=2)))
 

@@ -140,7 +140,7 @@ NO_COLUMNS = pack_entries(Entries(1, (), ()))
         [0, None, 0, False, None, 0, 0, *NO_COLUMNS[1:]],
     ],
 )
-def test_what_is_no_body_is_a_value_error(elements: object) -> None:
+def test_an_invalid_record_body_raises_value_error(elements: object) -> None:
     with pytest.raises(ValueError, match=r"body|number|hard state|unpack|index|configuration"):
         decode_body(msgpack.packb(elements))
 

@@ -94,7 +94,7 @@ def test_a_comment_is_no_record(line: bytes) -> None:
         (b"#" * (NAME_MAX + 100), "too-long"),
     ],
 )
-def test_what_is_no_line_has_a_reason(line: bytes, reason: str) -> None:
+def test_an_invalid_line_is_rejected_with_a_reason(line: bytes, reason: str) -> None:
     with pytest.raises(DecodeError) as refused:
         decode_line(line)
 
@@ -123,7 +123,7 @@ def test_leading_zeros_are_read_as_serf_reads_them() -> None:
         Alive("n1", ("127.0.0.1 ", 1)),
     ],
 )
-def test_what_can_t_be_a_line_is_refused(record: Record) -> None:
+def test_a_record_that_cannot_be_encoded_as_a_line_is_rejected(record: Record) -> None:
     with pytest.raises(ValueError):  # noqa: PT011 - one of them is Python's own, of the encoding
         encode_record(record)
 

@@ -65,7 +65,7 @@ messages = st.one_of(
 
 
 @given(messages)
-def test_what_is_written_is_read(message: Query) -> None:
+def test_encoding_and_decoding_round_trip(message: Query) -> None:
     assert decode(encode(message)) == message
 
 

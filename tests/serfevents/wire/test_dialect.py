@@ -142,7 +142,7 @@ def test_nothing_is_nil_and_truth_is_one_byte() -> None:
 @pytest.mark.parametrize(
     "data", [b"", b"\x01", b"\x90", b"\xa1k", b"\x81\xa1k", b"\xc1", b"\x91\x90\x01"]
 )
-def test_what_is_not_a_map_is_malformed(data: bytes) -> None:
+def test_a_message_body_that_is_not_a_map_is_malformed(data: bytes) -> None:
     with pytest.raises(DecodeError, match="malformed"):
         decode_fields(data)
 

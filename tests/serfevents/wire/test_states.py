@@ -42,7 +42,7 @@ states = st.builds(
 
 
 @given(states)
-def test_what_is_written_is_read(state: PushPull) -> None:
+def test_encoding_and_decoding_round_trip(state: PushPull) -> None:
     assert decoded(encode_state(state)) == state
 
 
