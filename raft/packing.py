@@ -79,9 +79,7 @@ def unpack_strings(lengths: bytes, blob: bytes) -> tuple[bytes, ...]:
         ValueError: `lengths` is not such a column, or does not match `blob`.
     """
     if type(lengths) is not bytes or type(blob) is not bytes or len(lengths) % 4:
-        raise ValueError(
-            "a packed list of byte strings has the wrong type or an invalid length table"
-        )
+        raise ValueError("a packed list of byte strings has a wrong type or invalid lengths")
     if lengths == _ONE_LENGTH(len(blob)):
         return (blob,)
     count = len(lengths) // 4
@@ -188,9 +186,7 @@ def unpack_entries(columns: Sequence[Any]) -> Entries:
     marked = tuple(columns[4:])
     payloads = unpack_strings(lengths, blob)
     if type(first) is not int or not 0 < first <= INDEX_MAX - len(payloads):
-        raise ValueError(
-            "the first index of the packed entries is not an integer or is out of range"
-        )
+        raise ValueError("the first index of the packed entries is not a valid log index")
     if type(packed_runs) is bytes and len(packed_runs) == 16:
         runs: tuple[TermRun, ...] = (_ONE_RUN.unpack(packed_runs),)
     else:

@@ -58,7 +58,7 @@ def test_a_ping_without_a_target_name_is_answered() -> None:
 
 def test_a_ping_for_another_name_is_not_answered() -> None:
     assert hears(prober(), ping(7, "x"), now=1.0) == [
-        PacketRejected(address("b"), "wrong-node", "wrong-node: x")
+        PacketRejected(address("b"), "wrong-node", "wrong-node: the ping is addressed to x")
     ]
 
 

@@ -286,7 +286,11 @@ def test_applications_whose_protocols_do_not_overlap_are_refused() -> None:
 
     assert [names_at(wire, name) for name in "ab"] == [["a"], ["b"]]
     assert len(wire.heard("a", MergeRefused)) == 1
-    assert wire.heard("b", JoinFinished)[0].seeds[0].reason.startswith("application version")
+    assert (
+        wire.heard("b", JoinFinished)[0]
+        .seeds[0]
+        .reason.startswith("a member's application version")
+    )
 
 
 @pytest.mark.slow

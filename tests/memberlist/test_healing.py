@@ -456,7 +456,7 @@ def test_the_application_may_name_whom_to_look_for() -> None:
 def test_a_name_is_asked_for_at_an_ip_only() -> None:
     a = healer()
 
-    with pytest.raises(ValueError, match=r"'db\.example' is not an IP: resolve it first"):
+    with pytest.raises(ValueError, match=r"'db\.example' is not an IP address: resolve the host"):
         a.look_for("c", ("db.example", 7946), 1.0)
 
     assert drain(a) == []

@@ -247,7 +247,7 @@ def test_gossip_attached_to_a_ping_for_another_name_is_ignored() -> None:
 
     assert hears(a, alive("m"), ping(1, to="z"), alive("n"), now=0.0) == [
         MemberJoined(alive("m")),
-        PacketRejected(address("b"), "wrong-node", "wrong-node: z"),
+        PacketRejected(address("b"), "wrong-node", "wrong-node: the ping is addressed to z"),
     ]
 
 
@@ -263,7 +263,7 @@ def test_gossip_attached_to_the_ack_of_another_members_ping_is_ignored() -> None
 
 def test_a_ping_for_another_name_is_not_answered() -> None:
     assert hears(machine("a"), ping(1, to="z"), now=0.0) == [
-        PacketRejected(address("b"), "wrong-node", "wrong-node: z")
+        PacketRejected(address("b"), "wrong-node", "wrong-node: the ping is addressed to z")
     ]
 
 

@@ -83,7 +83,7 @@ def refusal(data: bytes, **changes: Any) -> list[Any]:
             stream_bytes(push_pull(node("b"), node("c"), node("d"))),
             {"push_pull_nodes_max": 2},
             "too-large",
-            "3 members",
+            "the push/pull message declares 3 members; the limit is 2",
         ),
         (
             stream_bytes(UserMessage(b"123456789")),
@@ -97,7 +97,12 @@ def refusal(data: bytes, **changes: Any) -> list[Any]:
             "label",
             "the stream's label does not match this member's label",
         ),
-        (stream_bytes(push_pull(node("b"))), {"label": b"dc1"}, "label", "no label"),
+        (
+            stream_bytes(push_pull(node("b"))),
+            {"label": b"dc1"},
+            "label",
+            "the stream has no label, but this member requires one",
+        ),
         (
             sealed(push_pull(node("b")), keyring=Keyring([KEY])),
             {},

@@ -92,7 +92,7 @@ def test_the_minimum_timeout_applies_when_no_member_can_confirm(expected: int) -
 
 
 def test_a_minimum_above_the_maximum_is_refused() -> None:
-    with pytest.raises(ValueError, match=r"minimum 3\.0 exceeds the maximum 2\.0"):
+    with pytest.raises(ValueError, match=r"timeout 3\.0 exceeds the maximum 2\.0"):
         suspicion_timeout(0, expected=3, minimum=3.0, maximum=2.0)
 
 

@@ -370,7 +370,7 @@ def test_a_payload_beyond_the_limit_is_dropped() -> None:
 
 
 def test_an_id_must_be_one() -> None:
-    with pytest.raises(ValueError, match="id"):
+    with pytest.raises(ValueError, match="server ID"):
         new("")
 
 

@@ -663,9 +663,11 @@ def test_a_call_to_a_crashed_server_raises_an_error_with_the_remedy() -> None:
 def test_a_misspelt_input_is_refused_with_the_nearest() -> None:
     cluster = founded()
 
-    with pytest.raises(AttributeError, match=r"has no input 'transfr'; did you mean 'transfer'\?"):
+    with pytest.raises(
+        AttributeError, match=r"has no input method 'transfr'; did you mean 'transfer'\?"
+    ):
         cluster.call("n1", "transfr", "n2")
-    with pytest.raises(ValueError, match="no node is named 'leader'; there are n1, n2, n3"):
+    with pytest.raises(ValueError, match="no node is named 'leader'; valid names: n1, n2, n3"):
         cluster.crash("leader")
 
 

@@ -541,9 +541,9 @@ def test_calls_to_a_crashed_member_or_an_unknown_input_are_rejected() -> None:
 
     with pytest.raises(ValueError, match="n2 has crashed: call `restart` first"):
         made.call("n2", "leave")
-    with pytest.raises(AttributeError, match=r"has no input 'leaf'; did you mean 'leave'\?"):
+    with pytest.raises(AttributeError, match=r"has no input method 'leaf'; did you mean 'leave'\?"):
         made.call("n1", "leaf")
-    with pytest.raises(ValueError, match="no node is named 'seed'; there are n1, n2, n3"):
+    with pytest.raises(ValueError, match="no node is named 'seed'; valid names: n1, n2, n3"):
         made.crash("seed")
 
 

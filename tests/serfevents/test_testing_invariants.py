@@ -107,7 +107,7 @@ def test_clocks_never_go_back() -> None:
     checks.stepped("a", Fake((3, 3, 3)), 0.0)
 
     for clocks in [(2, 3, 3), (3, 2, 3), (3, 3, 2)]:
-        with pytest.raises(InvariantBroken, match="clock: a went back"):
+        with pytest.raises(InvariantBroken, match="clock: one of a's Lamport clocks decreased"):
             checks.stepped("a", Fake(clocks), 0.0)
 
 
@@ -195,7 +195,7 @@ def test_a_query_ends_in_time() -> None:
     checks.asked("a", 1, 5.0)
     checks.stepped("a", Fake(), 5.0)
 
-    with pytest.raises(InvariantBroken, match="query: 1 of a did not end"):
+    with pytest.raises(InvariantBroken, match="query: a's query 1 did not finish"):
         checks.stepped("a", Fake(), 5.1)
 
 

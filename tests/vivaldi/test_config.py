@@ -66,5 +66,5 @@ def test_a_bad_configuration_says_what_is_wrong_and_why(fields: Any, message: st
 
 
 def test_serfs_dimensions_are_checked_too() -> None:
-    with pytest.raises(ValueError, match="dimensions is 0"):
+    with pytest.raises(ValueError, match="dimensions must be an integer from 1 to 64, not 0"):
         Config.serf(dimensions=0)

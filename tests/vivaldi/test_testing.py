@@ -285,7 +285,7 @@ def test_a_matrix_is_read_as_people_write_it(text: str | bytes, expected: object
         ("0 -5\n-5 0", "line 1: -5 is not a round trip time; write -1 or nan"),
         ("0 10,500\n10,500 0", "a number may be 10500.0 or 10.5: a comma or point before three"),
         ("0;1.234\n1.234;0", "a number may be 1.234 or 1234.0"),
-        ("new york paris\n0 5\n5 0", "line 1: 3 names for 2 columns; if names have spaces"),
+        ("new york paris\n0 5\n5 0", "line 1: the header has 3 names for 2 columns; if names"),
         ("a;b\nb;0;1\na;1;0", "the names of the rows must match the column names"),
         ("#REF!,1\n1,0", "line 1: could not convert '#REF!' to a number"),
         ("a,b\n" + "x" * 200_000 + ",1\n0,1", "the text is not a table: field larger than"),

@@ -83,7 +83,7 @@ def test_what_breaks_a_limit_is_refused(make: Callable[[], object], reason: str)
     [
         (lambda: Rule("key", b"a"), "label is bytes, it must be str"),  # type: ignore[arg-type]
         (lambda: Policy("a", [Rule("key")]), "rules is list"),  # type: ignore[arg-type]
-        (lambda: Policy("a", ("key",)), "rules holds str"),  # type: ignore[arg-type]
+        (lambda: Policy("a", ("key",)), "only Rule objects, not str"),  # type: ignore[arg-type]
         (lambda: Role("a", "name"), "policies is str"),  # type: ignore[arg-type]
         (lambda: Token("a", roles=(1,)), "roles is int"),  # type: ignore[arg-type]
         (lambda: Token("a", management=1), "must be a bool, not int"),  # type: ignore[arg-type]

@@ -160,7 +160,7 @@ def test_a_time_is_a_number_and_an_actor_text(now: int, actor: str) -> None:
 
 @pytest.mark.parametrize("now", [-1, 2**62 + 1, 2**64])
 def test_a_time_that_no_store_takes_cannot_be_written(now: int) -> None:
-    with pytest.raises(ValueError, match=r"now must be 0 to 2\*\*62"):
+    with pytest.raises(ValueError, match=r"now must be from 0 to 2\*\*62"):
         encode_command(Noop(), now=now)
 
 

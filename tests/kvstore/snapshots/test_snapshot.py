@@ -344,7 +344,7 @@ def test_a_view_that_cannot_export_is_closed_before_anything_is_written() -> Non
 def test_an_invalid_view_or_index_raises() -> None:
     wrong: Any = object()
 
-    with pytest.raises(TypeError, match="object is not a view"):
+    with pytest.raises(TypeError, match="view must be the result of"):
         SnapshotWriter(wrong)
     with pytest.raises(TypeError, match="since must be an index"):
         SnapshotWriter(View(ROWS), since=wrong)

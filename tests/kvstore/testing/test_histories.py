@@ -27,7 +27,7 @@ def test_a_time_that_is_no_number_is_refused() -> None:
 
 
 def test_what_never_returned_has_no_output() -> None:
-    with pytest.raises(ValueError, match="never returned has the output 'pong'"):
+    with pytest.raises(ValueError, match="must have the output UNKNOWN, not 'pong'"):
         Operation("alice", "ping", called=3, output="pong")
 
 

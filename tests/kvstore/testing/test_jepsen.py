@@ -304,10 +304,22 @@ def test_a_process_may_continue_after_any_end_of_its_operation() -> None:
 @pytest.mark.parametrize(
     ("log", "line", "reason"),
     [
-        ("0 :invoke :read nil\n0 :invoke :read nil", 2, "process 0 invokes an operation before"),
-        ("0 :ok :read 3", 1, "process 0 has no :read open"),
-        ("0 :invoke :read nil\n0 :ok :write 3", 2, "process 0 has no :write open"),
-        ("0 :invoke :read nil\n0 :ok :read 3\n0 :ok :read 3", 3, "process 0 has no :read open"),
+        (
+            "0 :invoke :read nil\n0 :invoke :read nil",
+            2,
+            "process 0 invokes an operation before its previous operation has completed",
+        ),
+        ("0 :ok :read 3", 1, "process 0 completes a :read operation without a matching invocation"),
+        (
+            "0 :invoke :read nil\n0 :ok :write 3",
+            2,
+            "process 0 completes a :write operation without a matching invocation",
+        ),
+        (
+            "0 :invoke :read nil\n0 :ok :read 3\n0 :ok :read 3",
+            3,
+            "process 0 completes a :read operation without a matching invocation",
+        ),
         ("0 :invoke :enqueue 3", 1, "the register model has no operation :enqueue"),
         ("0 :invoke :write", 1, "invalid value for :write: ''"),
         ("0 :invoke :write 1x", 1, "invalid value for :write: '1x'"),

@@ -139,7 +139,7 @@ def test_members_disagree_while_one_holds_another_for_what_it_is_not() -> None:
 
     assert not cluster.converged()
     assert cluster.converged(["n3"]) is False
-    assert "n2 has <Node n1 suspect" in cluster.disagreement()
+    assert "n2's record of n1 is <Node n1 suspect" in cluster.disagreement()
     with pytest.raises(InvariantBroken, match=r"^convergence: "):
         cluster.check_convergence()
 
@@ -378,9 +378,9 @@ def test_calls_to_a_crashed_member_or_an_unknown_input_are_rejected() -> None:
 
     with pytest.raises(ValueError, match="n2 has crashed: call `restart` first"):
         cluster.call("n2", "leave")
-    with pytest.raises(AttributeError, match=r"has no input 'leaf'; did you mean 'leave'\?"):
+    with pytest.raises(AttributeError, match=r"has no input method 'leaf'; did you mean 'leave'\?"):
         cluster.call("n1", "leaf")
-    with pytest.raises(ValueError, match="no node is named 'seed'; there are n1, n2, n3"):
+    with pytest.raises(ValueError, match="no node is named 'seed'; valid names: n1, n2, n3"):
         cluster.crash("seed")
 
 

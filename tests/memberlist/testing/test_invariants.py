@@ -114,7 +114,7 @@ def test_a_record_that_is_changed_is_seen() -> None:
     node.incarnation = 6
 
     with pytest.raises(
-        InvariantBroken, match=r"^mutation: MemberJoined node=<x .* alive 5> became"
+        InvariantBroken, match=r"^mutation: .*: MemberJoined node=<x .* alive 5> became"
     ):
         invariants(cluster).finish()
 
@@ -124,7 +124,7 @@ def test_a_shared_record_that_is_changed_is_seen() -> None:
     cluster.machine("n1").others[0].meta = b"mine"
 
     with pytest.raises(
-        InvariantBroken, match=r"^mutation: <n2 .* alive 1> became <n2 .* meta=.mine"
+        InvariantBroken, match=r"^mutation: .*: <n2 .* alive 1> became <n2 .* meta=.mine"
     ):
         invariants(cluster).finish()
 
@@ -146,7 +146,9 @@ def test_a_flood_of_outputs_is_seen() -> None:
     toy = cluster.machine("n1")
     toy._outputs.extend([HealthChanged(1, 0, "late")] * (OUTPUTS_MAX + 1))
 
-    with pytest.raises(InvariantBroken, match=r"^bounded: n1 produced 202 outputs for one input"):
+    with pytest.raises(
+        InvariantBroken, match=r"^bounded: n1 produced too many outputs for one input: 202"
+    ):
         cluster.call("n1", "say", HealthChanged(1, 0, "late"))
 
 

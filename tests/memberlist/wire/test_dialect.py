@@ -76,7 +76,9 @@ def test_a_field_that_is_missing_or_nil_has_its_zero_value() -> None:
 
 @pytest.mark.parametrize("value", [-1, 256, True, 1.0, b"1", [], {}])
 def test_an_integer_field_of_another_type_or_out_of_range_is_refused(value: object) -> None:
-    with pytest.raises(DecodeError, match="bad-field: k is not within 0 to 255"):
+    with pytest.raises(
+        DecodeError, match="bad-field: the field k must be an integer from 0 to 255"
+    ):
         take_uint({b"k": value}, b"k", 255)
 
 

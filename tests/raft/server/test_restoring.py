@@ -180,7 +180,9 @@ def test_a_log_that_begins_late_without_a_snapshot_is_refused() -> None:
 
 
 def test_entries_of_a_later_term_than_the_hard_states_are_refused() -> None:
-    with pytest.raises(StoredInvalid, match="term 3 in term 2"):
+    with pytest.raises(
+        StoredInvalid, match="term 3, which is later than the stored current term 2"
+    ):
         start(log=entries(3), term=2)
 
 

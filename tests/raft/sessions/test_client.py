@@ -66,5 +66,5 @@ def test_a_serial_that_the_session_has_not_issued_is_rejected() -> None:
     session = Session(5)
     serial, _ = session.command(b"a")
 
-    with pytest.raises(ValueError, match="has not issued the serial 2"):
+    with pytest.raises(ValueError, match="has not issued the serial number 2"):
         session.answered(serial + 1)

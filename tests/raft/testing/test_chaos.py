@@ -118,7 +118,9 @@ def test_a_cluster_without_a_leader_is_stuck() -> None:
 def test_a_read_without_an_answer_is_stuck() -> None:
     run = Chaos(1, steps=300, theme="calm", make=lambda birth: raft(birth, Secretive))
 
-    with pytest.raises(InvariantBroken, match="liveness: no outcome"):
+    with pytest.raises(
+        InvariantBroken, match="liveness: these reads or forwarded proposals never completed"
+    ):
         run.play()
 
 
@@ -126,7 +128,7 @@ def test_a_proposal_that_is_not_committed_is_stuck(monkeypatch: pytest.MonkeyPat
     run = Chaos(1, steps=300, theme="calm")
     monkeypatch.setattr(run.cluster, "committed", lambda _: False)
 
-    with pytest.raises(InvariantBroken, match="liveness: a proposal is stuck"):
+    with pytest.raises(InvariantBroken, match="did not commit the final proposal"):
         run.play()
 
 

@@ -543,7 +543,7 @@ def test_a_later_read_shows_what_an_earlier_one_did(world: World) -> None:
 def test_a_vote_that_is_not_durable_is_found(world: World) -> None:
     world.write("a", term=2, voted_for="b", synced=False)
 
-    with breaks("outbox", "a's vote is not durable"):
+    with breaks("outbox", "a granted a vote before the vote was durable"):
         world.send("a", RequestVoteResponse("b", "a", 2, True))
 
 
@@ -565,7 +565,7 @@ def test_a_candidate_that_claims_what_is_not_durable_is_found(world: World) -> N
     world.disks["a"].sync(1)
     world.send("a", RequestVote("b", "a", 2, 2, 1))
     world.disks["a"].lose(1)
-    with breaks("outbox", "entries that are not durable"):
+    with breaks("outbox", "names a last entry that is not durable"):
         world.send("a", RequestVote("b", "a", 2, 2, 1))
     world.machines["a"].say(role=Role.FOLLOWER)
     world.send("a", RequestVote("b", "a", 2, 2, 1))
@@ -606,7 +606,7 @@ def peer(**claims: Any) -> PeerStatus:
         (peer(inflight=257), "in-flight limits"),
         (peer(inflight=1, inflight_size=18 << 20), "in-flight limits"),
         (peer(state=PROBE, inflight=1), "in the probe state"),
-        (peer(match=2, next=3), "b has 1 on disk"),
+        (peer(match=2, next=3), "b's disk ends at index 1"),
     ],
 )
 def test_a_wrong_view_of_a_follower_is_found(view: PeerStatus, match: str) -> None:
@@ -665,7 +665,7 @@ def test_a_flood_is_found(world: World) -> None:
 def test_writes_that_are_not_numbered_one_by_one_are_found(world: World) -> None:
     world.seqs["a"] = 1
 
-    with breaks("bounded", "sequence number 2 after 0"):
+    with breaks("bounded", "not consecutive: 2 follows 0"):
         world.write("a")
 
 

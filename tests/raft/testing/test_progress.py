@@ -78,7 +78,7 @@ def test_a_group_that_never_sleeps_is_found() -> None:
     made = cluster(Insomniac)
     check_agreement(made)
 
-    with pytest.raises(InvariantBroken, match="liveness: the group never sleeps"):
+    with pytest.raises(InvariantBroken, match="liveness: the idle group did not become quiescent"):
         check_rest(made, 5.0)
 
 
@@ -87,5 +87,5 @@ def test_a_group_that_does_not_stay_asleep_is_found() -> None:
     made.machine("n1").quiesce = lambda now: True
     check_agreement(made)
 
-    with pytest.raises(InvariantBroken, match="liveness: the group does not stay asleep"):
+    with pytest.raises(InvariantBroken, match="liveness: the quiescent group sent messages"):
         check_rest(made, 5.0)

@@ -141,7 +141,9 @@ NO_COLUMNS = pack_entries(Entries(1, (), ()))
     ],
 )
 def test_an_invalid_record_body_raises_value_error(elements: object) -> None:
-    with pytest.raises(ValueError, match=r"body|number|hard state|unpack|index|configuration"):
+    with pytest.raises(
+        ValueError, match=r"body|number|fields|hard state|unpack|index|configuration"
+    ):
         decode_body(msgpack.packb(elements))
 
 
