@@ -54,7 +54,10 @@ def test_every_command_has_help(name: str, capsys: Captured) -> None:
             ["clutser"],
             "shoal: unknown command 'clutser'; did you mean 'cluster'? (see shoal --help)\n",
         ),
-        (["members", "--at", "host:x"], "shoal members: argument --at: not a port: 'x'"),
+        (
+            ["members", "--at", "host:x"],
+            "shoal members: argument --at: the port 'x' in the address",
+        ),
         (["kv", "gt"], "shoal kv: unknown command 'gt'; did you mean 'get'? (see shoal kv --help)"),
         (["cluster", "--members"], "shoal cluster: argument --members: expected one argument"),
     ],

@@ -533,7 +533,7 @@ def test_a_snapshot_of_a_later_version_is_rejected() -> None:
     for wrong, message in (
         (b"\x02" + data[1:], "of version 2, and this release reads version 0: install"),
         (b"", "is empty"),
-        (bytes(8) + data, "cannot be read: not a table of sessions"),
+        (bytes(8) + data, "cannot be read: the exported session table"),
         (data[:-1], "cannot be read: truncated"),
         (data.replace(b"shoalkv\x01", b"shoalkv\x02"), "the major version is 2"),
     ):

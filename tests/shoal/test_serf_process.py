@@ -123,7 +123,7 @@ def test_the_agent_exits_if_its_join_fails(start: Any) -> None:
     agent = start(f"-join={free_place()}", "-join=host:x", ready=False)
 
     assert agent.end() == 1
-    assert "2 errors occurred:\n\t* Failed to resolve host:x: not a port" in agent.said
+    assert "2 errors occurred:\n\t* Failed to resolve host:x: the port 'x'" in agent.said
     assert "\t* Failed to join 127.0.0.1: unreachable" in agent.said
 
 

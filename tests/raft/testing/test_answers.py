@@ -82,7 +82,7 @@ def test_unequal_answers_differ(first: Any, second: Any) -> None:
     answers = Answers()
 
     assert answers.differ("n1", 1, first) == ""
-    assert f"answered {second!r} by n2" in answers.differ("n2", 1, second)
+    assert f"returned {second!r} on n2" in answers.differ("n2", 1, second)
 
 
 def test_an_answer_counts_as_it_was_when_it_was_given() -> None:

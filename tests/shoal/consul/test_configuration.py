@@ -163,7 +163,10 @@ def test_options_win_over_files_and_later_files_over_earlier_ones(tmp_path: Path
         ('{"performance": {"raft_multiplier": 11}}', "cannot be 11. Must be between 1 and 10"),
         ('{"advertise_addr": "[::]"}', "Advertise address cannot be 0.0.0.0, :: or [::]"),
         ('{"node_meta": {"a.b": "c"}}', "Couldn't load metadata pair ('a.b', 'c'): Key contains"),
-        ('{"retry_join": ["consul1:bad"]}', "not a port: 'bad' in 'consul1:bad'"),
+        (
+            '{"retry_join": ["consul1:bad"]}',
+            "the port 'bad' in the address 'consul1:bad' is not a number",
+        ),
         ('{"autopilot": {"max_logs": 1}}', "invalid config key autopilot.max_logs"),
         ('{"ports": {"ftp": 1}}', "invalid config key ports.ftp"),
         ('{"server": "perhaps"}', "server"),
