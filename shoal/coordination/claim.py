@@ -5,12 +5,15 @@ their creation. A contender watches only the ticket that blocks it, so a release
 contenders. No ticket can be inserted before an existing ticket. A contender may therefore proceed
 as soon as a read shows no earlier ticket, even if the read is stale.
 
+If the backend has a `DeletionLog`, the contenders in a short queue watch the deletions of all
+tickets instead. Those deletions prove that no earlier ticket remains and that the contender's own
+ticket still exists, so the contender proceeds without a read.
+
 Source: the lock recipes of ZooKeeper and of etcd's `concurrency` package.
 """
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, TypeAlias
@@ -24,16 +27,15 @@ from kvstore.results import GetOk, PutOk, RangeOk, Result, TxnOk
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.coordination.session import Session
 from shoal.coordination.store import Store, expect, one_key, refusals, under
-from shoal.engine.latch import Latch
 from shoal.errors import Refused
 
 #: Maximum seconds between two linearizable reads by a contender. The reads are needed because the
 #: contender's watch may use a server that is partitioned from the leader.
 RECHECK_MAX: Final = 10.0
 
-#: Seconds for which a contender waits for the release of another ticket of the same session before
-#: the contender starts a watch.
-LOCAL_WAIT: Final = 0.25
+#: A contender starts a `DeletionLog` only if fewer than this many tickets precede its own. The
+#: limit bounds the number of clients that the store notifies of each release.
+SHORT_LINE: Final = 8
 
 #: The suffix of the ticket of a shared lock.
 _SHARED: Final = ".shared"
@@ -184,8 +186,6 @@ class Claim(Ticket):
             found = expect(await self.store.read(self._line()), RangeOk)
             if self._blocker(found.entries) is not None:
                 return False
-        if self.store.has_costly_watches:
-            self.session.tickets[self.key] = Latch()
         written, line, *_ = (await self._enqueue()).results
         self.held = expect(written, PutOk).entry
         self._created = self.fencing = revision = self.held.create_revision
@@ -202,7 +202,7 @@ class Claim(Ticket):
             on_wait()
             has_waited = True
             with suppress(NoAnswer):  # the ticket keeps its position while its session is alive
-                ahead, revision = await self._advance(blocker, len(ahead), revision)
+                ahead, revision = await self._advance(blocker, ahead, revision)
         # Wake the next contender, which is now the first waiter.
         if has_waited and self._permits > 1:
             expect(await self.update(Put(self.key, keep_value=True, force=True)), TxnOk)
@@ -223,11 +223,12 @@ class Claim(Ticket):
 
     def _line(self) -> Range:
         """Return a query for this ticket and the tickets that may block it, newest first."""
+        limit = max(self._permits + 2, SHORT_LINE + 1 if self.store.has_deletion_logs else 0)
         return Range(
             self.prefix,
             sort="create",
             descending=True,
-            limit=None if self._is_shared else self._permits + 2,
+            limit=None if self._is_shared else limit,
             max_create_revision=self._created or None,
             keys_only=not self._is_semaphore,
         )
@@ -242,19 +243,24 @@ class Claim(Ticket):
         return ahead[0] if len(ahead) >= self._permits else None
 
     async def _advance(
-        self, blocker: Entry, count: int, revision: int
+        self, blocker: Entry, ahead: Sequence[Entry], revision: int
     ) -> tuple[Sequence[Entry], int]:
-        """Wait for a change among the `count` tickets that precede this contender's ticket.
+        """Wait for a change among the tickets `ahead`, which precede this contender's ticket.
 
         Return the remaining earlier tickets and the revision at which they were read.
         """
-        store = self.store
-        if count == self._permits > 1:  # the first waiter of a semaphore watches all holders
+        store, is_short = self.store, len(ahead) < SHORT_LINE
+        if len(ahead) == self._permits > 1:  # the first waiter of a semaphore watches all holders
             changed = await store.wait_for_change(
                 under(self.prefix), revision, self.recheck, lambda event: event.entry is None
             )
-        elif self._permits == 1 and await self._wait_for_local_release(blocker):
-            changed = revision
+        elif self._permits == 1 and (log := store.deletion_log(self.prefix, create=is_short)):
+            deleted = await log.wait((blocker.key, self.key), revision, self.recheck)
+            if deleted is not None and self.key in deleted.keys:
+                raise TicketLost
+            if deleted is not None and is_short:  # `ahead` lists every earlier ticket
+                return [each for each in ahead if each.key not in deleted.keys], deleted.revision
+            changed = None if deleted is None else deleted.revision
         else:  # only a semaphore's waiter uses a write to wake its successor
             changed = await store.wait_for_change(
                 one_key(blocker.key),
@@ -268,18 +274,6 @@ class Claim(Ticket):
         if self.key not in found.keys[:1]:
             raise TicketLost
         return found.entries[1:], found.revision
-
-    async def _wait_for_local_release(self, blocker: Entry) -> bool:
-        """Wait up to `LOCAL_WAIT` seconds for the release of `blocker`, if this client owns it.
-
-        Return whether the ticket `blocker` was released during the wait.
-        """
-        if (released := self.session.tickets.get(blocker.key)) is None:
-            return False
-        with suppress(TimeoutError):
-            async with asyncio.timeout(LOCAL_WAIT):
-                await released.wait()
-        return released.is_set
 
     async def _read_line(self, *, stale: bool) -> RangeOk:
         return expect(await self.store.read(self._line(), stale=stale), RangeOk)

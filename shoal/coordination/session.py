@@ -84,7 +84,6 @@ class Session:
         id: The session's ID in the store; "" until the session is open.
         ttl: Seconds from a renewal to the session's expiry.
         lost: Set when the session has expired or may have expired.
-        tickets: For each ticket of a `Claim`, a latch that is set after the ticket's release.
         reason: The reason to report if the session is lost.
     """
 
@@ -92,7 +91,6 @@ class Session:
         self.id = ""
         self.ttl = ttl
         self.lost = Latch()
-        self.tickets: dict[str, Latch] = {}
         self.reason = "the session could not be renewed within its TTL"
         self._store = store
         self._active = active
@@ -260,8 +258,6 @@ class Session:
             self.lose(str(error))
         finally:
             self.remove_user()
-            if (released := self.tickets.pop(key, None)) is not None:
-                released.set()
         return None
 
     async def _remove_late_write(self, key: str, cleanup: Txn) -> None:

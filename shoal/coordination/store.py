@@ -19,9 +19,9 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, Protocol, TypeVar
 from uuid import uuid4
 
 from attrs import evolve
@@ -57,6 +57,24 @@ class Position(NamedTuple):
     origin: frozenset[str] = frozenset()
 
 
+class Deletions(NamedTuple):
+    """The keys that were deleted between a given revision and `revision`."""
+
+    keys: Collection[str]
+    revision: int
+
+
+class DeletionLog(Protocol):
+    """The recent deletions under a key prefix, which one watch receives for all contenders."""
+
+    async def wait(self, keys: Collection[str], after: int, timeout: float) -> Deletions | None:
+        """Wait until one of `keys` has been deleted after the revision `after`.
+
+        Return all deletions under the prefix since that revision. Return None after `timeout`
+        seconds, or if the log does not reach back to `after`; the caller must then read the keys.
+        """
+
+
 class Store(ABC):
     """A connection to a replicated store.
 
@@ -68,15 +86,14 @@ class Store(ABC):
 
     Attributes:
         has_key_locks: Whether the store has the commands `Lock` and `Unlock`, and hidden keys.
-        has_costly_watches: Whether watches are expensive. If so, a contender that is blocked by a
-            ticket of its own session first waits for that ticket's release without a watch.
+        has_deletion_logs: Whether the backend implements `deletion_log`.
         resolves_writes: Whether `write` raises `OutcomeUnknown` only after retrying for the whole
             request timeout.
         sessions: The client's sessions.
     """
 
     has_key_locks = False
-    has_costly_watches = False
+    has_deletion_logs = False
     resolves_writes = True
 
     def __init__(self, name: str) -> None:
@@ -145,6 +162,14 @@ class Store(ABC):
     def position(self, revision: int) -> Position:
         """Return the `Position` after `revision`, which the caller has just read from the store."""
         return Position(revision)
+
+    def deletion_log(self, prefix: str, *, create: bool) -> DeletionLog | None:
+        """Return the log of the deletions under a prefix; None if the client has no such log.
+
+        A backend on which starting a watch is expensive starts a log if `create` is true.
+        """
+        del prefix, create
+        return None
 
     async def append(self, prefix: str, value: bytes) -> None:
         """Create a key under a prefix.

@@ -4,7 +4,7 @@ import asyncio
 import json
 import shutil
 import subprocess
-from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager, suppress
 
 import pytest
 
@@ -289,27 +289,31 @@ def test_the_command_line_moves_keys_in_both_directions(url, store, tmp_path):
     assert int(kv(url, "lock", "job", "--", "sh", "-c", "echo $SHOAL_FENCING").stdout) > 0
 
 
-def test_contenders_of_one_client_need_no_watch_for_a_short_hold(url, monkeypatch):
-    monkeypatch.setattr("shoal.coordination.claim.LOCAL_WAIT", 60)
+@pytest.mark.parametrize("clients", [1, 3])
+def test_a_handoff_costs_two_requests_and_no_new_watch(url, monkeypatch, clients):
+    monkeypatch.setattr("shoal.remote.etcd.store.CHECK_INTERVAL", 60)
     monkeypatch.setattr("shoal.coordination.acquisition.MONITOR_DELAY", 60)
     tokens = []
 
     async def contend(store):
-        for _ in range(5):
-            async with store.lock("local", ttl=60, timeout=30) as hold:
+        for _ in range(20):
+            async with store.lock("local", ttl=600, timeout=30) as hold:
                 tokens.append(hold.fencing)
                 await asyncio.sleep(0.001)
                 tokens.append(hold.fencing)
 
     async def main():
-        async with shoal.connect(url) as store:
-            await asyncio.gather(*(contend(store) for _ in range(3)))
-            assert store._backend._stream is None
-            assert not store._backend.sessions._current[60].tickets
+        async with AsyncExitStack() as stack:
+            stores = [await stack.enter_async_context(shoal.connect(url)) for _ in range(clients)]
+            await asyncio.gather(*(contend(stores[number % clients]) for number in range(3)))
+            # Each client also opens a lease, and reads the queue once its watch has started.
+            assert sum(store._backend._endpoints.responses for store in stores) <= 2 * 60 + 6
+            for store in stores:
+                assert list(store._backend._stream._active) == [0]
 
     asyncio.run(main())
     assert tokens == sorted(tokens)
-    assert len(set(tokens)) == 15
+    assert len(set(tokens)) == 60
 
 
 def test_waiting_for_one_key_applies_the_filter_to_past_changes(url):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from attrs import evolve
@@ -15,11 +16,12 @@ from kvstore.entry import Entry
 from kvstore.refusals import Compacted, Future, Malformed, TxnFailed
 from kvstore.results import GetOk, KeysOk, RangeOk, Result, TxnOk
 from shoal.coordination.errors import NoAnswer, StoreRefused, WatchLost
-from shoal.coordination.store import Position, expect
+from shoal.coordination.store import DeletionLog, Position, expect
 from shoal.errors import Unreachable
 from shoal.etcd_api import pb
 from shoal.remote.base import CLOSED, RemoteStore
 from shoal.remote.etcd import endpoints, requests, results
+from shoal.remote.etcd.deletions import EtcdDeletionLog
 from shoal.remote.etcd.dialer import Dialer
 from shoal.remote.etcd.endpoints import Endpoints, Method
 from shoal.remote.etcd.transport import RpcError
@@ -54,7 +56,7 @@ class EtcdStore(RemoteStore):
     """An etcd cluster; see `connect` for the arguments. A session is a lease."""
 
     resolves_writes = False
-    has_costly_watches = True
+    has_deletion_logs = True
 
     def __init__(
         self, name: str, url: Url, dialer: Dialer, timeout: float, login: tuple[str, str] | None
@@ -64,6 +66,7 @@ class EtcdStore(RemoteStore):
         self.runs_inline = dialer.is_thread_safe
         self._endpoints = Endpoints(self, url.addresses, dialer, timeout, login)
         self._stream: WatchStream | None = None
+        self._deletion_logs: dict[str, EtcdDeletionLog] = {}
 
     async def open(self) -> None:
         """Wait for an endpoint that has a quorum."""
@@ -90,6 +93,9 @@ class EtcdStore(RemoteStore):
             await asyncio.sleep(CHECK_INTERVAL)
             if self._endpoints.responses == responses:
                 await self._endpoints.check()
+            for prefix, log in tuple(self._deletion_logs.items()):
+                if log.close_if_unused():
+                    del self._deletion_logs[prefix]
             if (stream := self._stream) is not None:
                 if self._endpoints.link not in {None, stream.link}:
                     stream.close(RpcError("CANCELLED", "the endpoint has changed"))
@@ -290,7 +296,7 @@ class EtcdStore(RemoteStore):
         return None if link is None else self._stream
 
     async def _subscribe(
-        self, selection: tuple[bytes, bytes], after: int | None
+        self, selection: tuple[bytes, bytes], after: int | None, *, only_deletions: bool = False
     ) -> tuple[WatchStream, Subscription]:
         """Return a subscription that etcd has confirmed.
 
@@ -302,7 +308,7 @@ class EtcdStore(RemoteStore):
         await self._endpoints.connect(self._endpoints.timeout)
         if (stream := self._current_stream()) is None:
             raise NoAnswer(self._endpoints.describe_errors(), sent=False)
-        subscription = stream.subscribe(selection, after)
+        subscription = stream.subscribe(selection, after, only_deletions=only_deletions)
         try:
             await subscription.wait(endpoints.WRITE_TIME)
             if subscription.id is not None:
@@ -374,6 +380,15 @@ class EtcdStore(RemoteStore):
                 if isinstance(results.refusal(None, error), Compacted):
                     text = f"changes after revision {after.revision} are compacted"
                     raise WatchLost(text) from None
+
+    def deletion_log(self, prefix: str, *, create: bool) -> DeletionLog | None:
+        """Return the log of the deletions under a prefix; see `Store.deletion_log`."""
+        log = self._deletion_logs.get(prefix)
+        if log is None and create:
+            bounds = requests.bounds(Range(prefix))
+            subscribe = partial(self._subscribe, bounds, None, only_deletions=True)
+            log = self._deletion_logs[prefix] = EtcdDeletionLog(subscribe)
+        return log if log is not None and (create or log.is_open) else None
 
     async def wait_for_change(
         self,

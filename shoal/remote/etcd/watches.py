@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError
@@ -42,6 +43,7 @@ class Subscription:
         events: The events that were received and not yet taken.
         end: The reason why the subscription ended; None while it is active.
         is_compacted: Whether the subscription ended because etcd no longer has the events.
+        on_response: Called after each response, and when the stream ends.
     """
 
     def __init__(self, selection: tuple[bytes, bytes], revision: int) -> None:
@@ -51,6 +53,7 @@ class Subscription:
         self.events: list[Event] = []
         self.end: RpcError | None = None
         self.is_compacted = False
+        self.on_response: Callable[[], None] | None = None
         self.id: int | None = None
         self.size = 0
         self.progress = 0  # a revision that etcd has reported, and that is not yet trusted
@@ -67,7 +70,9 @@ class Subscription:
             timer.cancel()
 
     def wake(self) -> None:
-        """Wake the task that is blocked in `wait`."""
+        """Wake the task that is blocked in `wait`, and call `on_response`."""
+        if self.on_response is not None:
+            self.on_response()
         if self._waiter is not None:
             resolve(self._waiter)
 
@@ -96,12 +101,17 @@ class WatchStream:
         self._was_used = False
         self._stream = link.channel.stream(WATCH, link.metadata, self._receive)
 
-    def subscribe(self, selection: tuple[bytes, bytes], after: int | None) -> Subscription:
+    def subscribe(
+        self, selection: tuple[bytes, bytes], after: int | None, *, only_deletions: bool = False
+    ) -> Subscription:
         """Subscribe to the changes after a revision; None means the current revision."""
         subscription = Subscription(selection, after or 0)
         start = 0 if after is None else after + 1
         create = pb.WatchCreateRequest(
-            key=selection[0], range_end=selection[1], start_revision=start
+            key=selection[0],
+            range_end=selection[1],
+            start_revision=start,
+            filters=["NOPUT"] if only_deletions else [],
         )
         self._creating.append(subscription)
         self._was_used = True

@@ -1,0 +1,119 @@
+"""The recent deletions in a lock's wait queue, received through one long-lived etcd watch.
+
+A watch for each wait would cost two stream requests and several reads. With this log, a contender
+needs no request between the write of its ticket and the deletion of its ticket.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
+from typing import Final
+
+from kvstore.change import Event
+from shoal.coordination.store import Deletions
+from shoal.engine.mailbox import resolve
+from shoal.remote.etcd.watches import Subscription, WatchStream
+
+#: The number of deletions that a log keeps. The watch is cancelled after this many deletions
+#: without a waiter, because the watch then costs more than it saves.
+EVENTS_MAX: Final = 32
+
+
+class EtcdDeletionLog:
+    """A `DeletionLog` that the contenders of one client share; used on the background thread only.
+
+    Args:
+        subscribe: Starts a watch of the deletions after the current revision.
+    """
+
+    def __init__(
+        self, subscribe: Callable[[], Awaitable[tuple[WatchStream, Subscription]]]
+    ) -> None:
+        self._subscribe = subscribe
+        self._watch: tuple[WatchStream, Subscription] | None = None
+        self._opening = asyncio.Lock()
+        self._events: deque[Event] = deque()
+        self._since = 0  # `_events` has every received deletion after this revision
+        self._waiters: dict[asyncio.Future[None], Collection[str]] = {}
+        self._callers = 0
+        self._unread = 0  # the number of deletions since the last waiter left
+        self._was_used = True
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the log is receiving deletions."""
+        return self._watch is not None and self._watch[1].end is None
+
+    async def wait(self, keys: Collection[str], after: int, timeout: float) -> Deletions | None:
+        """Wait for the deletion of one of the keys; see `DeletionLog.wait`."""
+        self._callers += 1
+        self._unread = 0
+        try:
+            return await self._wait(keys, after, timeout)
+        finally:
+            self._callers -= 1
+            self._was_used = True
+
+    async def _wait(self, keys: Collection[str], after: int, timeout: float) -> Deletions | None:
+        if not self.is_open:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(timeout), self._opening:
+                    await self._open()
+            return None
+        if self._since <= after and self._deleted(after).isdisjoint(keys):
+            loop = asyncio.get_running_loop()
+            woken: asyncio.Future[None] = loop.create_future()
+            timer = loop.call_later(timeout, resolve, woken)
+            self._waiters[woken] = keys
+            try:
+                await woken
+            finally:
+                timer.cancel()
+                del self._waiters[woken]
+        if self._since > after or (deleted := self._deleted(after)).isdisjoint(keys):
+            return None
+        return Deletions(deleted, self._events[-1].revision)
+
+    def _deleted(self, after: int) -> set[str]:
+        return {event.key for event in self._events if event.revision > after}
+
+    async def _open(self) -> None:
+        if not self.is_open:
+            self._watch = _, subscription = await self._subscribe()
+            self._events.clear()
+            self._since = subscription.header.revision
+            subscription.on_response = self._receive
+            self._receive()
+
+    def _receive(self) -> None:
+        assert self._watch is not None
+        events = self._watch[1].take()
+        self._events += events
+        while len(self._events) > EVENTS_MAX:
+            self._since = self._events.popleft().revision
+        deleted = {event.key for event in events}
+        for woken, keys in self._waiters.items():
+            if not self.is_open or not deleted.isdisjoint(keys):
+                resolve(woken)
+        self._unread = 0 if self._callers else self._unread + len(events)
+        if self._unread > EVENTS_MAX:
+            self._close()
+
+    def _close(self) -> None:
+        if self._watch is not None:
+            stream, subscription = self._watch
+            stream.cancel(subscription)
+
+    def close_if_unused(self) -> bool:
+        """Cancel the watch if no contender has used the log since the previous call.
+
+        Return whether the log was unused.
+        """
+        was_used, self._was_used = self._was_used, False
+        if was_used or self._callers:
+            return False
+        self._close()
+        return True
