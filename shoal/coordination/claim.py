@@ -67,10 +67,16 @@ class Ticket:
 
     async def create(self, value: bytes, *more: Operation) -> Result:
         """Write the ticket's key, and run the given operations in the same transaction."""
+        return await self._create_with(Txn(then=(self._put(value), *more)))
+
+    def _put(self, value: bytes) -> Put:
+        return Put(self.key, value, owner=self.session.id)
+
+    async def _create_with(self, txn: Txn) -> Result:
+        """Run a transaction that writes the ticket's key in each of its branches."""
         self.is_written = self.is_in_doubt = True
-        put = Put(self.key, value, owner=self.session.id)
         try:
-            result = await self.store.write(Txn(then=(put, *more)))
+            result = await self.store.write(txn)
         except OutcomeUnknown as error:
             if self.store.resolves_writes:
                 raise
@@ -186,10 +192,8 @@ class Claim(Ticket):
             found = expect(await self.store.read(self._line()), RangeOk)
             if self._blocker(found.entries) is not None:
                 return False
-        written, line, *_ = (await self._enqueue()).results
-        self.held = expect(written, PutOk).entry
+        self.held, ahead = await self._enqueue()
         self._created = self.fencing = revision = self.held.create_revision
-        ahead: Sequence[Entry] = expect(line, RangeOk).entries[1:]
         has_waited = False
         while (blocker := self._blocker(ahead)) is not None:
             if not blocker.owner:
@@ -208,13 +212,10 @@ class Claim(Ticket):
             expect(await self.update(Put(self.key, keep_value=True, force=True)), TxnOk)
         return await self._take(on_wait)
 
-    async def _enqueue(self) -> TxnOk:
-        """Write the ticket.
-
-        The transaction's first result is the ticket's entry. Its second result lists the tickets in
-        the wait queue.
-        """
-        return expect(await self.create(self._value, self._line()), TxnOk)
+    async def _enqueue(self) -> tuple[Entry, Sequence[Entry]]:
+        """Write the ticket; return its entry and the earlier tickets, newest first."""
+        written, line = expect(await self.create(self._value, self._line()), TxnOk).results
+        return expect(written, PutOk).entry, expect(line, RangeOk).entries[1:]
 
     async def _take(self, on_wait: OnWait) -> bool:
         """Finish the acquisition once this contender is first in the wait queue."""
@@ -268,15 +269,20 @@ class Claim(Ticket):
                 self.recheck,
                 lambda event: event.entry is None or self._permits > 1,
             )
-        found = await self._read_line(stale=changed is not None)
-        if changed is not None and found.revision < changed:
-            found = await self._read_line(stale=False)
-        if self.key not in found.keys[:1]:
+        remaining, revision = await self._read_line(stale=changed is not None)
+        if changed is not None and revision < changed:
+            remaining, revision = await self._read_line(stale=False)
+        if remaining is None:
             raise TicketLost
-        return found.entries[1:], found.revision
+        return remaining, revision
 
-    async def _read_line(self, *, stale: bool) -> RangeOk:
-        return expect(await self.store.read(self._line(), stale=stale), RangeOk)
+    async def _read_line(self, *, stale: bool) -> tuple[Sequence[Entry] | None, int]:
+        """Return the earlier tickets, newest first, and the revision at which they were read.
+
+        The tickets are None if this contender's ticket does not exist.
+        """
+        found = expect(await self.store.read(self._line(), stale=stale), RangeOk)
+        return found.entries[1:] if self.key in found.keys[:1] else None, found.revision
 
     async def monitor(self) -> None:
         """Wait until another client deletes or takes over the key that represents the hold."""

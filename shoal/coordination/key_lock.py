@@ -43,7 +43,7 @@ from kvstore.commands import (
 )
 from kvstore.entry import Entry
 from kvstore.refusals import Delayed
-from kvstore.results import GetOk, PutOk, RangeOk, Result, TxnOk
+from kvstore.results import GetOk, LockOk, PutOk, RangeOk, Result, TxnOk
 from shoal.coordination.claim import Claim, OnWait, TicketLost, is_only_key
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.coordination.session import RENEWALS, Session
@@ -109,12 +109,14 @@ class _KeyLock(Claim):
             self._marker, self._name.encode()
         )
 
-    def _unlock(self, is_disposable: Check, restore: Operation | None = None) -> Txn:
-        """Return the operation that unlocks the key, and deletes it if `is_disposable` is true."""
+    def _unlock(self, is_disposable: Check, restore: Operation | None = None) -> tuple[Txn, Delete]:
+        """Return the operations that unlock the key, and delete it if `is_disposable` is true.
+
+        The caller must check that `_locker` holds the key's lock.
+        """
         delete = Unlock(self._name, self._locker, delete=True)
         keep = restore or Unlock(self._name, self._locker)
-        unlock = Txn((is_disposable,), (delete,), (keep,))
-        return Txn((self._is_locked(),), (unlock, Delete(self._marker)))
+        return Txn((is_disposable,), (delete,), (keep,)), Delete(self._marker)
 
     def _is_locked(self) -> Check:
         return Check(self._name, "lock", "=", self._locker)
@@ -140,11 +142,14 @@ class ExclusiveKeyLock(_KeyLock):
         self._successor: Entry | None = None  # the next ticket, as last seen
         self._handoffs = 0
 
+    def _is_stored(self) -> tuple[Check, Check]:
+        """Return conditions that are true if the key is unlocked and was not created by a lock."""
+        return Check(self._name, "lock", "=", ""), Check(self._name, "flags", "!=", LOCK_ONLY)
+
     def _try_unseen(self) -> tuple[Operation, ...]:
         """Return operations that try to lock the key without knowing its current entry."""
         name, value = self._name, self._key_value
-        is_stored = Check(name, "lock", "=", ""), Check(name, "flags", "!=", LOCK_ONLY)
-        keep = (Txn(is_stored, (Lock(name, self._locker),)),) if value is None else ()
+        keep = (Txn(self._is_stored(), (Lock(name, self._locker),)),) if value is None else ()
         create = self._create(self.store.name.encode() if value is None else value)
         return Put(self.key, _FIRST), Txn((Check(name, operand=False),), create, keep)
 
@@ -165,35 +170,52 @@ class ExclusiveKeyLock(_KeyLock):
             take = (Lock(name, self._locker, value),)
         return Put(self.key, _FIRST), Txn((is_unchanged,), take)
 
-    async def _enqueue(self) -> TxnOk:
-        if_first = Txn((Check(prefix=self.prefix, operand=False),), self._try_unseen())
+    async def _enqueue(self) -> tuple[Entry, Sequence[Entry]]:
+        """Write the ticket, and lock the key in the same transaction if the queue is empty.
+
+        Every server applies the transaction, so the branch for a free lock contains no reads.
+        """
+        name, is_empty = self._name, Check(prefix=self.prefix, operand=False)
         value = self.store.name.encode() if self._key_value is None else self._key_value
-        ticket = _NEXT + value if len(value) <= _NEXT_BYTES_MAX else b""
-        result = await self.create(ticket, self._line(), if_first, Get(self._name))
+        if_free = self._put(_FIRST), *self._create(value)
+        join = self._put(_NEXT + value if len(value) <= _NEXT_BYTES_MAX else b""), self._line()
+        lock = Put(self.key, _FIRST), Lock(name, self._locker)
+        if_stored = (Txn((is_empty, *self._is_stored()), lock),) if self._key_value is None else ()
+        result = await self._create_with(
+            Txn((is_empty, Check(name, operand=False)), if_free, (*join, *if_stored, Get(name)))
+        )
         if _delay(result) is not None:
             return await super()._enqueue()
         done = expect(result, TxnOk)
-        entry = expect(done.results[3], GetOk).entry
+        ticket = expect(done.results[0], PutOk).entry
+        if done.branch:
+            self._first_try = expect(done.results[1], LockOk).entry
+            return ticket, ()
+        ahead = expect(done.results[1], RangeOk).entries[1:]
+        entry = expect(done.results[-1], GetOk).entry
         if entry is not None and not _group_ttl(entry.lock_session):
             self.holder = entry.lock_session.rpartition("-")[0]
-        if expect(done.results[2], TxnOk).branch:
+        has_locked = bool(if_stored) and expect(done.results[2], TxnOk).branch
+        if has_locked or not (ahead or entry is None or self._proves_hold(entry)):
             self._first_try = entry
-        return done
+        return ticket, ahead
 
-    async def _read_line(self, *, stale: bool) -> RangeOk:
-        """Read the wait queue, and record the ticket that follows this contender's ticket.
+    async def _read_line(self, *, stale: bool) -> tuple[Sequence[Entry] | None, int]:
+        """Read the wait queue; see `Claim._read_line`.
 
-        Also detect whether the previous holder has handed the lock to this contender.
+        If this contender is first, record the next ticket, and detect whether the previous holder
+        has handed the lock to this contender.
         """
-        tickets = Range(self.prefix, sort="create", min_create_revision=self._created, limit=2)
-        read = Txn(then=(self._line(), tickets, Get(self._name)))
-        line, found, locked = expect(await self.store.read(read, stale=stale), TxnOk).results
-        entries = expect(found, RangeOk).entries
-        if entries and entries[0].key == self.key:
-            self._successor = entries[1] if len(entries) > 1 else None
-            if entries[0].value == _FIRST:
-                self._first_try, self._handoffs = expect(locked, GetOk).entry, entries[0].flags
-        return expect(line, RangeOk)
+        read = Txn(then=(Range(self.prefix, sort="create", limit=2), Get(self._name)))
+        found, locked = expect(await self.store.read(read, stale=stale), TxnOk).results
+        front = expect(found, RangeOk)
+        if self.key not in front.keys[:1]:
+            return await super()._read_line(stale=stale)
+        own, *behind = front.entries
+        self._successor = behind[0] if behind else None
+        if own.value == _FIRST:
+            self._first_try, self._handoffs = expect(locked, GetOk).entry, own.flags
+        return (), front.revision
 
     def _handoff(self) -> Txn | None:
         name, successor = self._name, self._successor
@@ -249,7 +271,7 @@ class ExclusiveKeyLock(_KeyLock):
             )
         is_held = Check(self.key, "value", "=", _FIRST), self._is_locked()
         leave = Delete(self.key)
-        return Txn(is_held, (self._unlock(is_disposable, restore), leave), (leave,))
+        return Txn(is_held, (*self._unlock(is_disposable, restore), leave), (leave,))
 
 
 class SharedKeyLock(_KeyLock):
@@ -334,7 +356,7 @@ class SharedKeyLock(_KeyLock):
         reader, readers = self._reader()
         unlock = self._unlock(Check(self._name, "flags", "=", LOCK_ONLY))
         leave = Delete(self.key), Delete(reader)
-        if_last = Txn(is_only_key(reader, readers), (unlock,))
+        if_last = Txn(is_only_key(reader, readers), unlock)
         return Txn((Check(reader), self._is_locked()), (if_last, *leave), leave)
 
     async def release(self) -> bool | None:
