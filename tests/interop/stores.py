@@ -4,18 +4,23 @@ import asyncio
 import itertools
 import sys
 from contextlib import asynccontextmanager
+from pathlib import Path
 
 import shoal
 from kvstore import Compact
 from shoal.etcd_api import pb
 from shoal.net.addresses import format_address
+from shoal.node.wire.status import STATUS_REQUEST, decode_status
 from shoal.remote.etcd.endpoints import Method
 from tests.interop.agents import Started
+from tests.interop.relays import Relays
 from tests.shoal.ports import free_place
 
 SHOAL = [sys.executable, "-m", "shoal"]
 
 NAMES = ("s1", "s2", "s3")
+
+STATUS = Method("/etcdserverpb.Maintenance/Status", pb.StatusResponse)
 
 
 class Server(Started):
@@ -31,6 +36,7 @@ class Rig:
     """What the conformance suite needs of a backend."""
 
     url: str
+    directory: Path
     servers: dict[str, Server]
 
     def connect(self, **options):
@@ -62,8 +68,8 @@ class Rig:
         await self.ready()
 
     @asynccontextmanager
-    async def endpoint_partitioned(self, store):
-        """Stop a process: its connections stay open, and neither peers nor clients hear of it."""
+    async def endpoint_paused(self, store):
+        """Stop a process. Its connections stay open, but it responds to no peer and no client."""
         server = self.servers[await self.endpoint(store)]
         server.pause()
         try:
@@ -72,15 +78,43 @@ class Rig:
             server.resume()
         await self.ready()
 
+    @asynccontextmanager
+    async def endpoint_partitioned(self, store):
+        """Drop the traffic between a server and its peers. The server still responds to clients."""
+        name = await self.endpoint(store)
+        self.isolate(name)
+        try:
+            yield
+            while await self.knows_leader(store, name):  # noqa: ASYNC110
+                await asyncio.sleep(0.1)
+        finally:
+            self.isolate("")
+        await self.ready()
+
+    def shoal_command(self, name):
+        """Return the `shoal` command for a server that `isolate` can partition."""
+        (ports := self.directory / "ports").mkdir(exist_ok=True)
+        script = Path(__file__).with_name("partitionable.py")
+        return [sys.executable, "-P", str(script), str(ports), name]
+
+    def isolate(self, name):
+        """Partition one server from its peers; heal the partition if `name` is empty."""
+        (self.directory / "ports" / "isolated").write_text(name)
+
 
 class EtcdRig(Rig):
-    def __init__(self, directory, program, relays=None):
+    """Three members of the real etcd at the path `program`, or of `shoal etcd` if it is None."""
+
+    def __init__(self, directory, program=None):
+        self.directory = directory
         self.addresses = {name: free_place() for name in NAMES}
-        listen = peers = {name: f"http://{free_place()}" for name in NAMES}
-        if relays is not None:
+        self.relays = Relays(NAMES) if program else None
+        if self.relays is None:
+            listen = peers = {name: f"http://{free_place()}" for name in NAMES}
+        else:
             listen, peers = (
                 {name: f"http://{format_address(address)}" for name, address in each.items()}
-                for each in (relays.listen, relays.advertised)
+                for each in (self.relays.listen, self.relays.advertised)
             )
         cluster = ",".join(f"{name}={url}" for name, url in peers.items())
         self.url = f"etcd://{','.join(self.addresses.values())}"
@@ -95,8 +129,28 @@ class EtcdRig(Rig):
                 "initial-advertise-peer-urls": peers[name],
                 "initial-cluster": cluster,
             }
-            command = [*program, *(f"--{flag}={value}" for flag, value in flags.items())]
+            command = [program] if program else [*self.shoal_command(name), "etcd"]
+            command += [f"--{flag}={value}" for flag, value in flags.items()]
             self.servers[name] = Server(command, directory / f"{name}.log")
+
+    def close(self):
+        super().close()
+        if self.relays is not None:
+            self.relays.close()
+
+    def isolate(self, name):
+        if self.relays is None:
+            super().isolate(name)
+        else:
+            self.relays.isolated = name
+
+    async def knows_leader(self, store, name):
+        channels = store._backend._endpoints._channels
+        channel = next(
+            channels[it] for it in channels if format_address(it) == self.addresses[name]
+        )
+        response = await channel.call(STATUS.path, b"", (), 30.0)
+        return bool(STATUS.response.FromString(response).leader)
 
     async def is_complete(self):
         for address in self.addresses.values():
@@ -109,10 +163,9 @@ class EtcdRig(Rig):
         await store._backend._call(method, pb.CompactionRequest(revision=revision))
 
     async def leader(self, _):
-        method = Method("/etcdserverpb.Maintenance/Status", pb.StatusResponse)
         for name in itertools.cycle(NAMES):
             async with shoal.connect(f"etcd://{self.addresses[name]}") as store:
-                status = await store._backend._call(method, b"")
+                status = await store._backend._call(STATUS, b"")
             if status.leader == status.header.member_id:
                 return name
         raise AssertionError
@@ -125,12 +178,13 @@ class EtcdRig(Rig):
 
 class ShoalRig(Rig):
     def __init__(self, directory):
+        self.directory = directory
         self.addresses = [free_place() for _ in NAMES]
         self.url = f"shoal://{','.join(self.addresses)}"
         self.servers = {}
         for name, address in zip(NAMES, self.addresses, strict=True):
-            command = [*SHOAL, "serve", "--name", name, "--directory", str(directory / name)]
-            command += ["--bind", address, "--expect", "3"]
+            command = [*self.shoal_command(name), "serve", "--name", name]
+            command += ["--directory", str(directory / name), "--bind", address, "--expect", "3"]
             command += [word for each in self.addresses for word in ("--join", each)]
             self.servers[name] = Server(command, directory / f"{name}.log")
 
@@ -151,7 +205,15 @@ class ShoalRig(Rig):
             await asyncio.sleep(0.1)
         return leader
 
-    endpoint = leader
+    async def endpoint(self, store):
+        await store.put("any", b"")  # after a write, the client sends all requests to the leader
+        return await self.leader(store)
+
+    async def knows_leader(self, store, name):
+        client = store._backend._client()
+        server = next(id_ for id_, known in client._servers().items() if known.name == name)
+        response = await store._backend.run(client.read_from(server, STATUS_REQUEST))
+        return decode_status(response.result, has_quorum=False).leader is not None
 
 
 class NodeRig(ShoalRig):

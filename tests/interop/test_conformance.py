@@ -6,7 +6,7 @@ import pytest
 
 from tests.interop.conftest import required
 from tests.interop.servers import ETCD
-from tests.interop.stores import SHOAL, EtcdRig, NodeRig, ShoalRig
+from tests.interop.stores import EtcdRig, NodeRig, ShoalRig
 from tests.shoal.remote.conformance import SCENARIOS
 
 pytestmark = pytest.mark.interop
@@ -14,8 +14,8 @@ pytestmark = pytest.mark.interop
 RIGS = {
     "node": NodeRig,
     "shoal": ShoalRig,
-    "etcd": lambda directory: EtcdRig(directory, [required(ETCD, "etcd", "etcd-server")]),
-    "shoal-etcd": lambda directory: EtcdRig(directory, [*SHOAL, "etcd"]),
+    "etcd": lambda directory: EtcdRig(directory, required(ETCD, "etcd", "etcd-server")),
+    "shoal-etcd": EtcdRig,
 }
 
 

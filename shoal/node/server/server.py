@@ -117,7 +117,10 @@ class StoreServer:
         self._relay_numbers = count(_RELAYED)
         self._increments = IncrementPredictor(self._store)
         self._watches = PendingWatches(
-            self._store.watches, self.schedule_flush, lambda: self._store.raft.applied_index
+            self._store.watches,
+            self.schedule_flush,
+            lambda: self._store.raft.applied_index,
+            lambda: self._store.raft.leader is not None,
         )
         self._server: asyncio.Server | None = None
         self.objects: ObjectService | None = None

@@ -19,7 +19,7 @@ from kvstore.watches.values import WaitDone, WatchBatch, WatchSpec
 from kvstore.watches.watches import Watches
 from shoal.node.server.lock_queues import LockQueues
 from shoal.node.state.replica import ANSWER_BYTES_MAX
-from shoal.node.wire.responses import Answer, Done, Oversized, Refused
+from shoal.node.wire.responses import Answer, Done, Oversized, Refused, Retry
 from shoal.node.wire.watch_messages import (
     WAIT_MAX,
     Cursor,
@@ -35,6 +35,10 @@ _EVENT_BYTES: Final = 128
 #: Maximum seconds that a watch waits at a server whose replica is behind the watch's position. The
 #: client then checks whether the store was replaced.
 AHEAD_TIME: Final = 1.0
+
+#: Seconds after which a server without a leader redirects its waiting watches to other servers. The
+#: server may be partitioned from its peers, and would then never receive the next change.
+LEADERLESS_TIME: Final = 2.0
 
 Reply: TypeAlias = Callable[[Answer], None]
 
@@ -96,6 +100,7 @@ class PendingWatches:
         watches: The replica's watches.
         schedule: Schedules a call of `answer`.
         revision: Returns the current revision of the replica.
+        has_leader: Returns whether the server knows a leader.
     """
 
     def __init__(
@@ -103,7 +108,9 @@ class PendingWatches:
         watches: Watches,
         schedule: Callable[[], None],
         revision: Callable[[], float] = lambda: inf,
+        has_leader: Callable[[], bool] = lambda: True,
     ) -> None:
+        self._has_leader = has_leader
         self._revision = revision
         self._watches = watches
         self._schedule = schedule
@@ -113,6 +120,7 @@ class PendingWatches:
         # `WAIT`.
         self._replies: dict[int, tuple[Reply, Cursor | None]] = {}
         self._timer: asyncio.TimerHandle | None = None
+        self._leaderless: asyncio.TimerHandle | None = None
 
     def wait(self, data: bytes, reply: Reply) -> int:
         """Start a blocking query; return its number, or 0 if it is rejected."""
@@ -166,6 +174,8 @@ class PendingWatches:
         watches = self._watches
         if not len(watches):
             return
+        if self._leaderless is None and not self._has_leader():
+            self._leaderless = self._loop.call_later(LEADERLESS_TIME, self._redirect)
         watches.handle_timeout(self._loop.time())
         for number in watches.ready():
             if number not in self._replies:
@@ -199,7 +209,17 @@ class PendingWatches:
         self._timer = None
         self._schedule()
 
+    def _redirect(self) -> None:
+        """Tell the clients of the waiting watches to retry, unless a leader has been elected."""
+        self._leaderless = None
+        if not self._has_leader():
+            for number, (reply, place) in tuple(self._replies.items()):
+                if place is not None:
+                    self.forget(number)
+                    reply(Retry("the server has no leader"))
+
     def close(self) -> None:
-        """Cancel the timer."""
-        if self._timer is not None:
-            self._timer.cancel()
+        """Cancel the timers."""
+        for timer in (self._timer, self._leaderless):
+            if timer is not None:
+                timer.cancel()

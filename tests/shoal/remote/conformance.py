@@ -264,14 +264,16 @@ async def histories_are_linearizable_under_faults(rig, p):
             seen.append(event.entry)  # noqa: PERF401 - read while it grows
 
     async def progress():
-        """Wait until each client and the watch have made progress."""
-        goals, count = [each + 3 for each in done], len(seen)
-        await until(lambda: all(map(int.__ge__, done, goals)) and len(seen) > count)
+        """Wait until each client has made new writes, and the watch has delivered those writes."""
+        goals = [each + 3 for each in done]
+        await until(lambda: all(map(int.__ge__, done, goals)))
+        version = (await reader.get(key)).version
+        await until(lambda: len(seen) >= version)
 
     stop = asyncio.Event()
     async with AsyncExitStack() as stack:
         stores = [await stack.enter_async_context(rig.connect(timeout=4)) for _ in done]
-        watcher = await stack.enter_async_context(rig.connect())
+        watcher, reader = [await stack.enter_async_context(rig.connect()) for _ in range(2)]
         watch = watcher.watch(key, after=(await watcher.put(p, b"")).mod_revision)
         async with asyncio.TaskGroup() as group:
             group.create_task(follow(watch))
@@ -280,7 +282,9 @@ async def histories_are_linearizable_under_faults(rig, p):
             async with rig.leader_killed(watcher):
                 await progress()
             await progress()
-            async with rig.endpoint_partitioned(watcher):
+            async with rig.endpoint_paused(watcher):
+                await progress()
+            async with watcher.lock(f"{p}lock", ttl=15), rig.endpoint_partitioned(watcher):
                 await progress()
             stop.set()
             await asyncio.wait(workers)

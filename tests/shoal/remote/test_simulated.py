@@ -40,13 +40,27 @@ class Rig:
             return self.servers.leader
         return (await store._backend.status(3.0)).leader
 
+    async def endpoint(self, store):
+        await store.put("any", b"")  # after a write, a client of Shoal's servers uses the leader
+        if self.url.startswith("etcd"):
+            return store._backend._endpoints.link.channel.server
+        return await self.leader(store)
+
     @asynccontextmanager
     async def struck(self, effect, name):
-        end = self.world.network.now + 12
-        self.servers.strike(effect, name, 12)
+        network = self.world.network
+        end = network.now + 12
+        if effect == "partition" and self.url.startswith("shoal"):  # clients still reach the server
+            for other in self.servers.names:
+                if other != name:
+                    network.cut(name, other)
+                    network.cut(other, name)
+            self.world.later(12, network.heal)
+        else:
+            self.servers.strike(effect, name, 12)
         yield
-        assert self.world.network.now < end, "the clients did not fail over"
-        await asyncio.sleep(end + 1 - self.world.network.now)
+        assert network.now < end, "the clients did not fail over"
+        await asyncio.sleep(end + 1 - network.now)
 
     @asynccontextmanager
     async def leader_killed(self, store):
@@ -54,12 +68,13 @@ class Rig:
             yield
 
     @asynccontextmanager
+    async def endpoint_paused(self, store):
+        async with self.struck("pause", await self.endpoint(store)):
+            yield
+
+    @asynccontextmanager
     async def endpoint_partitioned(self, store):
-        if self.url.startswith("etcd"):
-            name = store._backend._endpoints.link.channel.server
-        else:
-            name = await self.leader(store)
-        async with self.struck("partition", name):
+        async with self.struck("partition", await self.endpoint(store)):
             yield
 
 
