@@ -30,7 +30,6 @@ _EDITS_BBOLT = "the test edits the server's bbolt file, and Shoal has none"
 EXCEPTIONS = {
     "server.TestV3CorruptAlarm": _EDITS_BBOLT,
     "server.TestV3CorruptAlarmWithLeaseCorrupted": _EDITS_BBOLT,
-    "client.TestMaintenanceSnapshotErrorInflight": _EDITS_BBOLT,
     "server.TestV3LeaseFailover": "a leader without a quorum acknowledges no renewal",
     "client.TestDropReadUnderNetworkPartition": "a read is retried when the leader changes",
 }
@@ -61,7 +60,8 @@ def run(directory: Path, work: Path, side: Side, selection: Selection) -> Result
         and not subprocess.run(probe, capture_output=True, check=False).returncode
     ):
         command = ["unshare", "--net", *command, "--firewall"]
-    subprocess.run(command, check=True, timeout=TIMEOUT, cwd=HERE.parents[2])
+    variables = os.environ | {"SUITE_EXCEPTIONS": " ".join(EXCEPTIONS if side == "shoal" else ())}
+    subprocess.run(command, check=True, timeout=TIMEOUT, env=variables, cwd=HERE.parents[2])
     return json.loads((work / "results.json").read_text())
 
 

@@ -13,14 +13,24 @@ import gc
 import json
 import os
 import select
+import shutil
 import signal
 import socket
 import sys
 import traceback
 from contextlib import suppress
+from pathlib import Path
 from typing import Any, NoReturn
 
 from shoal.etcd.command import run_command
+
+
+def import_database(directory: Path) -> None:
+    """Replace a data directory by the result of `shoal etcd restore`, if it has a bbolt file."""
+    if (database := directory / "member/snap/db").exists():
+        snapshot = database.rename(directory.with_suffix(".db"))
+        shutil.rmtree(directory)
+        run_command(["restore", str(snapshot), f"--data-dir={directory}"], "shoal etcd")
 
 
 def become_server(request: dict[str, Any], program: list[str]) -> NoReturn:
@@ -34,6 +44,7 @@ def become_server(request: dict[str, Any], program: list[str]) -> NoReturn:
             os.setgid(request["group"])
         if program:
             os.execvp(program[0], [*program, *request["flags"]])
+        import_database(Path(request["data"]))
         os._exit(run_command(request["flags"], "shoal etcd"))
     finally:
         traceback.print_exc()

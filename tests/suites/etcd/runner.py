@@ -1,7 +1,8 @@
 """Runs the compiled tests: `python runner.py PROGRAMS WORK SIDE PATTERN`.
 
 Each test runs in its own process. `WORK` receives the logs and `results.json`. With `--firewall`,
-which must be used only in a new network namespace, tests can partition the servers.
+which must be used only in a new network namespace, tests can partition the servers. A test
+that fails runs once more, unless the variable `SUITE_EXCEPTIONS` lists the test.
 """
 
 from __future__ import annotations
@@ -84,7 +85,8 @@ def main(programs: str, folder: str, side: str, pattern: str, firewall: str = ""
             outcomes = pool.map(lambda test: run_test(*test, variables), tests.values())
             results = dict(zip(tests, outcomes, strict=True))
         # Many tests assume an idle host, so a failed test runs again, with fewer beside it.
-        failed = [name for name, result in results.items() if result == "failed"]
+        known = variables.get("SUITE_EXCEPTIONS", "").split()
+        failed = [name for name in results if results[name] == "failed" and name not in known]
         (work / "again").mkdir()
         again = [(tests[name][0], work / "again", tests[name][2], variables) for name in failed]
         with ThreadPoolExecutor(WORKERS // 2) as pool:
