@@ -84,9 +84,9 @@ def _restore_flags(arguments: Sequence[str], program: str) -> tuple[int, list[st
     Return the value of `--bump-revision`, and the remaining arguments, which are server flags.
     """
     parser = argparse.ArgumentParser(prog=f"{program} restore", allow_abbrev=False)
-    about = "add N to the revision, so that it is above any that clients have seen"
+    about = "add N to the revision, so that it exceeds every revision that clients have seen"
     parser.add_argument("--bump-revision", type=int, default=0, metavar="N", help=about)
-    about = "mark all earlier revisions as compacted, which cancels watches that resume from one"
+    about = "mark all earlier revisions as compacted, so watches cannot resume from them"
     booleans = ("true", "false")
     parser.add_argument("--mark-compacted", nargs="?", const="true", choices=booleans, help=about)
     options, rest = parser.parse_known_args(arguments)
@@ -102,16 +102,18 @@ def _restore(snapshot: Path, directory: Path, bump_revision: int) -> int:
         found = prepare(snapshot, directory, bump_revision=bump_revision)
     except (OSError, ValueError) as error:
         raise CannotStart(f"can't restore {snapshot}: {error}") from error
-    print(f"{directory} contains {found}; start the server with this --data-dir")
+    print(f"restored {found} into {directory}; start the server with this --data-dir")
     if not bump_revision:
-        print("Later revisions will be issued again. If clients have seen any, restore with")
-        print("--bump-revision 1000000000 --mark-compacted instead.")
+        print("Revision numbers after the snapshot will be reused. If clients have seen any of")
+        print("them, restore with --bump-revision 1000000000 --mark-compacted instead.")
     return 0
 
 
 async def _serve(settings: Settings) -> int:
     if unknown := unknown_variables(os.environ):
-        LOGGER.warning("these variables are not settings of etcd and have no effect: %s", unknown)
+        LOGGER.warning(
+            "these environment variables are not etcd settings and have no effect: %s", unknown
+        )
 
     def on_started(server: Server) -> None:
         for host, port in server.addresses:

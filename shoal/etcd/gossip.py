@@ -129,7 +129,7 @@ class _Asking:
         try:
             (size,) = await reader.readexactly(1)
             if size not in SIZES:
-                raise OSError("its response is not a valid key")
+                raise OSError("the peer's response is not a valid key")
             return await reader.readexactly(size)
         finally:
             writer.transport.abort()

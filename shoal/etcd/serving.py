@@ -181,7 +181,7 @@ class Server(FrontendServer):
 
     async def _leave(self) -> None:
         """Leave the cluster, because an operator has removed this server."""
-        LOGGER.warning("%s: was removed from the cluster, and stops", self.settings.name)
+        LOGGER.warning("%s: this server was removed from the cluster; stopping", self.settings.name)
         await self.node.leave()
         self.over.set()
 

@@ -284,7 +284,7 @@ def _peer_tls(texts: Mapping[str, str], urls: Sequence[Url]) -> tuple[str, str, 
         return None
     if not (authority and certificate and key):
         wanted = ", ".join(f"--{name}" for name in names)
-        raise ConfigurationError(f"https in --listen-peer-urls needs {wanted}")
+        raise ConfigurationError(f"an https URL in --listen-peer-urls needs {wanted}")
     return authority, certificate, key
 
 
@@ -298,7 +298,9 @@ def _check_together(settings: Settings) -> None:
     urls = *settings.listen_client_urls, *settings.listen_client_http_urls
     encrypted = any(url.is_encrypted for url in urls)
     if encrypted and not (settings.cert_file and settings.key_file):
-        raise ConfigurationError("https in --listen-client-urls needs --cert-file and --key-file")
+        raise ConfigurationError(
+            "an https URL in --listen-client-urls needs --cert-file and --key-file"
+        )
     if settings.client_cert_auth and not settings.trusted_ca_file:
         raise ConfigurationError("--client-cert-auth needs --trusted-ca-file")
 

@@ -109,9 +109,9 @@ class Server(FrontendServer):
         listed = {self.name, *(f"server.{number}" for number in self.settings.members)}
         if len(voters) > 1 and 2 * len(listed.intersection(voters)) <= len(voters):
             LOGGER.warning(
-                "%s: zoo.cfg lists no majority of the current voters (%s), so no leader can be "
-                "elected without the others; remove fewer servers at a time, or run "
-                "`shoal store recover` if they are lost",
+                "%s: zoo.cfg does not list a majority of the current voters (%s), so no leader "
+                "can be elected without the unlisted voters; remove fewer servers at a time, or "
+                "run `shoal store recover` if the unlisted voters are permanently lost",
                 *(self.name, ", ".join(sorted(voters))),
             )
 

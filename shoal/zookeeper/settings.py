@@ -217,7 +217,7 @@ def make_settings(given: Mapping[str, str], folder: Path = Path()) -> Settings:
         client = (host, listed[1]) if listed[0] == EVERYWHERE else listed
     secure = values.text("secureClientPortAddress") or host, values.port("secureClientPort", -1)
     if client[1] < 0 and secure[1] < 0:
-        raise ConfigurationError("clientPort is missing")
+        raise ConfigurationError("no client port is configured: set clientPort or secureClientPort")
     tick = values.number("tickTime", 2000, least=1)
     settings = Settings(
         directory=directory,
@@ -267,7 +267,7 @@ def _data_directory(values: Values) -> Path:
     """
     text = values.text("dataDir")
     if not text:
-        raise ConfigurationError("dataDir is missing")
+        raise ConfigurationError("dataDir is not set")
     directory, former = Path(text).absolute(), (values.folder / text).absolute()
     if directory.resolve() != former.resolve():
         has_state, had_state = (directory / STATE).exists(), (former / STATE).exists()
@@ -284,9 +284,14 @@ def _data_directory(values: Values) -> Path:
             )
             directory = former
     if not values.flag("datadir.autocreate", default=True) and not directory.is_dir():
-        raise ConfigurationError(f"dataDir {directory} is missing, and datadir.autocreate is false")
+        raise ConfigurationError(
+            f"dataDir {directory} does not exist, and datadir.autocreate is false"
+        )
     if values.text("dataLogDir") not in {"", text}:
-        values.warnings.append(f"dataLogDir is only read by `import`; the log is in {directory}")
+        values.warnings.append(
+            "dataLogDir is used only by `shoal zookeeper import`; the server writes its log to "
+            f"{directory}"
+        )
     return directory
 
 
@@ -319,7 +324,9 @@ def _security(values: Values) -> Security:
     if skip == "yes":
         values.warnings.append("skipACL=yes: every client can read and change every node")
     elif skip == "true":
-        values.warnings.append("skipACL=true has no effect: as in ZooKeeper, only `yes` counts")
+        values.warnings.append(
+            "skipACL=true has no effect: as in ZooKeeper, only skipACL=yes disables ACL checks"
+        )
     super_users = {
         "digest": values.text("DigestAuthenticationProvider.superDigest"),
         "x509": values.text("X509AuthenticationProvider.superUser"),
@@ -357,7 +364,10 @@ def _admin(values: Values) -> Address | None:
 def _members(values: Values) -> dict[int, Member]:
     if (path := values.path("dynamicConfigFile")) is not None:
         if values.below("server."):
-            raise ConfigurationError("with dynamicConfigFile, server.N lines belong in that file")
+            raise ConfigurationError(
+                "dynamicConfigFile is set, so the server.N lines must be in that file, not in "
+                "zoo.cfg"
+            )
         dynamic = read_properties(read_text(path))
         dynamic.pop("version", None)
         for key in dynamic:
@@ -400,5 +410,7 @@ def _own_number(directory: Path, members: Mapping[int, Member], *, is_standalone
     except (OSError, ValueError) as error:
         raise ConfigurationError(f"{path} must contain this server's ID: {error}") from error
     if number not in members:
-        raise ConfigurationError(f"myid is {number}, and there is no server.{number}")
+        raise ConfigurationError(
+            f"myid is {number}, but the configuration has no server.{number} line"
+        )
     return number

@@ -55,7 +55,7 @@ class Place:
             "type": f"IPv{self.address.version}",
         }
         if name not in known:
-            raise ValueError(f"no address has the attribute {name!r}")
+            raise ValueError(f"unknown attribute {name!r}; use one of {', '.join(known)}")
         return known[name]
 
     def order(self, name: str) -> Any:

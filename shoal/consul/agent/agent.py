@@ -357,7 +357,7 @@ class Agent:
         Raises:
             ConsulError: The function rejected the request.
         """
-        assert not options, "a call has positional arguments only"
+        assert not options, "a state function takes no keyword arguments"
         return await self._read(request, self.token(request), name_of(function), args, None)
 
     async def read_json(
@@ -377,7 +377,7 @@ class Agent:
         Raises:
             ConsulError: The function or `render` rejected the request.
         """
-        assert not options, "a call has positional arguments only"
+        assert not options, "a state function takes no keyword arguments"
         token = self.token(request)
         read = partial(self._read, request, token, name_of(function), args)
         return await self._responses.read(request, token, read, render)

@@ -260,7 +260,7 @@ def _with_limits(settings: Settings) -> Settings:
     """Return the settings with the value and transaction limits capped at `REQUEST_BYTES_MAX`."""
     value, request = settings.kv_max_value_size, settings.txn_max_req_len
     lowered = tuple(
-        f"limits.{name} beyond {REQUEST_BYTES_MAX:,} bytes"
+        f"limits.{name} above {REQUEST_BYTES_MAX:,} bytes"
         for name, limit in (("kv_max_value_size", value), ("txn_max_req_len", request))
         if limit > REQUEST_BYTES_MAX
     )
@@ -286,7 +286,7 @@ def _with_addresses(settings: Settings) -> Settings:
             changed[name] = read_hosts(name, getattr(settings, name), several=several)
         for name in _SEEDS:
             seeds = [expand(seed) for seed in getattr(settings, name)]
-            clouds += [f"{name} by {seed.split()[0]}" for seed in seeds if "provider=" in seed]
+            clouds += [f"{name} with {seed.split()[0]}" for seed in seeds if "provider=" in seed]
             # An empty address comes from an unset variable, as in `-retry-join=$SEED`.
             given = (seed for seed in seeds if seed.strip() and "provider=" not in seed)
             changed[name] = tuple(given)

@@ -41,7 +41,7 @@ def import_registrations(directory: Path, local: LocalState, *, allow_scripts: b
         definition = _read(CHECK, content["ChkType"] | own) | {"Status": "critical"}
         validate_check(definition)
         if definition.get("ScriptArgs") and not allow_scripts:
-            raise ValueError("scripts need 'enable_script_checks'")
+            raise ValueError("a script check requires 'enable_script_checks' to be true")
         local.add_check(definition, content.get("Token", ""))
 
     def state(content: dict[str, Any]) -> None:

@@ -83,7 +83,7 @@ class CatalogKeeper:
         claims a live member's ID.
         """
         replica, id_ = self._node.replica_here, peer.tags.get("id", "").lower()
-        assert replica is not None, "only servers lead"
+        assert replica is not None, "the leader must be a server, but this agent has no replica"
         known = Reader(replica.store, EVERYTHING, 0.0).record("nodeids", id_) if id_ else None
         name = peer.name if known is None else known["Node"]
         is_other = name.lower() != peer.name.lower()

@@ -20,7 +20,7 @@ from shoal.parsing.values import read_count, read_flag, read_seconds, read_text,
 def number(value: Any) -> int:
     """Read an integer; booleans are rejected."""
     if isinstance(value, bool):
-        raise TypeError("not a number")
+        raise TypeError(f"expected an integer, got {value!r}")
     return read_count(value)
 
 
@@ -28,7 +28,7 @@ def size(value: Any) -> int:
     """Read a number of bytes."""
     read = number(value)
     if read < 0:
-        raise ValueError("less than 0")
+        raise ValueError(f"the size must not be negative, got {read}")
     return read
 
 
@@ -43,7 +43,7 @@ def pairs(value: Any) -> dict[str, str]:
         name, _, content = value.partition(":")
         return {name: content}
     if not isinstance(value, Mapping):
-        raise TypeError("not an object")
+        raise TypeError(f"expected an object, got {type(value).__name__}")
     return {name: read_text(content) for name, content in value.items()}
 
 
@@ -64,7 +64,7 @@ def tokens(value: Any) -> dict[str, str]:
 def fields(value: Any) -> Any:
     """Read an object and convert its field names to lower case; the values are validated later."""
     if not isinstance(value, Mapping):
-        raise TypeError("not an object")
+        raise TypeError(f"expected an object, got {type(value).__name__}")
     return {name.lower(): content for name, content in value.items()}
 
 
@@ -94,7 +94,7 @@ def positive(value: Any) -> int:
     """Read an integer that is at least 1."""
     read = number(value)
     if read < 1:
-        raise ValueError("must be positive")
+        raise ValueError(f"the value must be at least 1, got {read}")
     return read
 
 

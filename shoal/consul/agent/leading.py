@@ -163,7 +163,7 @@ class Leadership:
     async def _establish(self) -> None:
         """Write the configured ACL and autopilot settings and the value size limit to the state."""
         settings, replica = self._settings, self._node.replica_here
-        assert replica is not None, "only servers lead"
+        assert replica is not None, "the leader must be a server, but this agent has no replica"
         covers_records = replica.covers_records or self._all_cover_records()
         access = {
             "Enabled": settings.acl_enabled,

@@ -138,24 +138,34 @@ def _gossip(agent: Agent) -> Iterator[Family]:
     machine = agent.node.machine
     gossip, events = machine.membership.stats, machine.events.stats
     roles = [member.tags.get("role") for member in agent.node.members]
-    yield gauge("consul.members.servers", "Servers that are alive.", roles.count("consul"))
-    yield gauge("consul.members.clients", "Clients that are alive.", roles.count("node"))
-    yield counter("consul.serf.member.join", "Members that joined.", events.member_join)
-    yield counter("consul.serf.member.update", "Members that changed.", events.member_update)
-    yield counter("consul.serf.member.left", "Members that left.", events.member_left)
-    yield counter("consul.serf.member.failed", "Members that failed.", events.member_failed)
+    yield gauge("consul.members.servers", "Number of live servers.", roles.count("consul"))
+    yield gauge("consul.members.clients", "Number of live client agents.", roles.count("node"))
+    yield counter("consul.serf.member.join", "Member join events.", events.member_join)
+    yield counter("consul.serf.member.update", "Member update events.", events.member_update)
+    yield counter("consul.serf.member.left", "Member leave events.", events.member_left)
+    yield counter("consul.serf.member.failed", "Member failure events.", events.member_failed)
     yield counter(
         "consul.serf.member.flap", "Members that rejoined soon after failing.", events.member_flap
     )
     yield counter("consul.serf.events", "User events received.", events.events)
     health = machine.membership.health
     yield gauge("consul.memberlist.health.score", "Local health score; 0 is healthy.", health)
-    yield counter("consul.memberlist.msg.suspect", "Members suspected.", gossip.suspicions)
+    yield counter(
+        "consul.memberlist.msg.suspect",
+        "Times that a member was suspected of having failed.",
+        gossip.suspicions,
+    )
     yield counter("consul.memberlist.msg.dead", "Members declared dead.", gossip.suspicions_expired)
-    yield counter("consul.memberlist.udp.sent", "Bytes of packets sent.", gossip.bytes_sent)
-    yield counter("consul.memberlist.udp.received", "Bytes received.", gossip.bytes_received)
-    yield counter("consul.memberlist.tcp.connect", "Connections made.", gossip.streams_opened)
-    yield counter("consul.memberlist.tcp.accept", "Connections taken.", gossip.streams_accepted)
+    yield counter("consul.memberlist.udp.sent", "Bytes of gossip packets sent.", gossip.bytes_sent)
+    yield counter(
+        "consul.memberlist.udp.received", "Bytes of gossip packets received.", gossip.bytes_received
+    )
+    yield counter(
+        "consul.memberlist.tcp.connect", "Gossip TCP connections opened.", gossip.streams_opened
+    )
+    yield counter(
+        "consul.memberlist.tcp.accept", "Gossip TCP connections accepted.", gossip.streams_accepted
+    )
 
 
 def _raft(agent: Agent) -> Iterator[Family]:
@@ -165,11 +175,15 @@ def _raft(agent: Agent) -> Iterator[Family]:
     leads = int(status.role is Role.LEADER)
     yield gauge("consul.server.isLeader", "Whether this server is the leader.", leads)
     yield counter("consul.raft.apply", "Entries proposed as the leader.", raft.proposed)
-    yield counter("consul.raft.state.candidate", "Elections begun.", raft.elections)
-    yield counter("consul.raft.state.leader", "Elections won.", raft.elections_won)
-    yield gauge("consul.raft.peers", "Voting servers.", len(status.configuration.voters))
-    yield gauge("consul.raft.applied.index", "The last applied entry.", status.applied_index)
-    yield gauge("consul.raft.last.index", "The last entry in the log.", status.last_index)
+    yield counter(
+        "consul.raft.state.candidate", "Elections that this server started.", raft.elections
+    )
+    yield counter("consul.raft.state.leader", "Elections that this server won.", raft.elections_won)
+    yield gauge("consul.raft.peers", "Number of voting servers.", len(status.configuration.voters))
+    yield gauge(
+        "consul.raft.applied.index", "Index of the last applied log entry.", status.applied_index
+    )
+    yield gauge("consul.raft.last.index", "Index of the last log entry.", status.last_index)
 
 
 def _state(agent: Agent) -> Iterator[Family]:
@@ -179,8 +193,12 @@ def _state(agent: Agent) -> Iterator[Family]:
     store, here = replica.store, agent.settings.datacenter
     for name, about, count in (
         ("nodes", "Nodes in the catalog.", store.count(path("nodes", ""))),
-        ("service_instances", "Instances of services.", store.count(path("services", ""))),
-        ("kv_entries", "Keys.", store.count("")),
+        (
+            "service_instances",
+            "Service instances in the catalog.",
+            store.count(path("services", "")),
+        ),
+        ("kv_entries", "Keys in the KV store.", store.count("")),
     ):
         yield gauge(f"consul.state.{name}", about, {here: count}, "datacenter")
 
@@ -208,13 +226,25 @@ def _runtime(agent: Agent) -> Iterator[Family]:
     usage = resource.getrusage(resource.RUSAGE_SELF)
     size, resident = _memory()
     runs = sum(each["collections"] for each in gc.get_stats())
-    yield gauge("consul.runtime.alloc_bytes", "Memory in use.", resident or usage.ru_maxrss * 1024)
-    yield gauge("consul.runtime.sys_bytes", "Memory reserved.", size)
-    yield gauge("consul.runtime.heap_objects", "Blocks of memory.", sys.getallocatedblocks())
-    yield gauge("consul.runtime.num_goroutines", "Tasks.", len(asyncio.all_tasks()))
+    yield gauge(
+        "consul.runtime.alloc_bytes",
+        "Resident memory in bytes.",
+        resident or usage.ru_maxrss * 1024,
+    )
+    yield gauge("consul.runtime.sys_bytes", "Virtual memory in bytes.", size)
+    yield gauge(
+        "consul.runtime.heap_objects",
+        "Memory blocks that Python has allocated.",
+        sys.getallocatedblocks(),
+    )
+    yield gauge(
+        "consul.runtime.num_goroutines", "Number of asyncio tasks.", len(asyncio.all_tasks())
+    )
     yield gauge("consul.runtime.total_gc_runs", "Runs of the garbage collector.", runs)
     pauses = agent.telemetry.observed["consul.runtime.gc_pause_ns"].sum
-    yield gauge("consul.runtime.total_gc_pause_ns", "Time spent in garbage collection.", pauses)
+    yield gauge(
+        "consul.runtime.total_gc_pause_ns", "Total garbage collection time in nanoseconds.", pauses
+    )
 
 
 def _memory() -> tuple[int, int]:
@@ -232,10 +262,18 @@ def _process(agent: Agent) -> Iterator[Family]:
     seconds = usage.ru_utime + usage.ru_stime
     began = time.time() - (time.monotonic() - agent.began)
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-    yield counter("process_cpu_seconds_total", "Time on processors.", seconds)
-    yield gauge("process_start_time_seconds", "Start time of the agent.", began)
+    yield counter("process_cpu_seconds_total", "User and system CPU time in seconds.", seconds)
+    yield gauge(
+        "process_start_time_seconds",
+        "Start time of the agent in seconds since the Unix epoch.",
+        began,
+    )
     yield gauge("process_max_fds", "Maximum number of file descriptors.", limit)
     if size:
-        yield gauge("process_open_fds", "Open files.", len([*Path("/proc/self/fd").iterdir()]))
-        yield gauge("process_virtual_memory_bytes", "Its address space.", size)
+        yield gauge(
+            "process_open_fds",
+            "Number of open file descriptors.",
+            len([*Path("/proc/self/fd").iterdir()]),
+        )
+        yield gauge("process_virtual_memory_bytes", "Virtual memory in bytes.", size)
         yield gauge("process_resident_memory_bytes", "Resident memory in bytes.", resident)

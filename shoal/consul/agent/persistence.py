@@ -25,7 +25,7 @@ LOGGER = logging.getLogger("shoal.consul.persistence")
 #: The file format version. Files with another version are ignored.
 VERSION: Final = 1
 
-_SCRIPTS: Final = "it was registered over HTTP, and 'enable_script_checks' is now false"
+_SCRIPTS: Final = "the check was registered over HTTP, and 'enable_script_checks' is now false"
 
 
 class PersistedState:

@@ -48,7 +48,9 @@ def renewed(settings: Settings, read: Settings) -> Settings:
 def restart_warning(running: Settings, read: Settings) -> str:
     """Return a warning that names the changed settings that need a restart; "" if there is none."""
     names = [
-        f"{field.name} (applied to HTTPS only)" if field.name in RELOADED_FOR_HTTPS else field.name
+        f"{field.name} (already in effect for HTTPS)"
+        if field.name in RELOADED_FOR_HTTPS
+        else field.name
         for field in attrs.fields(Settings)
         if getattr(running, field.name) != getattr(read, field.name)
         and field.name not in {"without_effect", "verify_incoming_https"}

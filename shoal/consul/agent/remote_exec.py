@@ -67,7 +67,9 @@ class RemoteExec:
             task.add_done_callback(self._jobs.discard)
         else:
             LOGGER.warning(
-                "%s: ignored an `exec` event: %d jobs are running", self._node, _JOBS_MAX
+                "%s: ignored an `exec` event: the maximum of %d jobs is already running",
+                self._node,
+                _JOBS_MAX,
             )
 
     async def close(self) -> None:

@@ -106,7 +106,7 @@ class StateClient:
         Raises:
             ConsulError: The function rejected the request, or there is no leader.
         """
-        assert not options, "a call has positional arguments only"
+        assert not options, "a state function takes no keyword arguments"
         name, began = name_of(function), perf_counter()
         call = Call(name, args, token, time.time())
         replica = self._node.replica_here
@@ -142,7 +142,7 @@ class StateClient:
         Raises:
             ConsulError: The function rejected the request, or there is no leader.
         """
-        assert not options, "a call has positional arguments only"
+        assert not options, "a state function takes no keyword arguments"
         return await self.read_call(token, reading, name_of(function), args, None)
 
     async def read_call(

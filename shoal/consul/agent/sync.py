@@ -345,7 +345,11 @@ class Sync:
             if error.text == NO_LEADER or (what is self._node and error.status != 403):
                 raise
             # The next comparison retries; continue with the other records.
-            LOGGER.warning("%s: a registration was rejected: %s", self._node["Node"], error.text)
+            LOGGER.warning(
+                "%s: the servers rejected a catalog registration: %s",
+                self._node["Node"],
+                error.text,
+            )
             self._is_refused |= error.status != 403
 
 

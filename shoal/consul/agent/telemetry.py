@@ -24,36 +24,38 @@ COUNTERS: Final = {
 
 #: Distributions; times are in milliseconds.
 TIMES: Final = {
-    "consul.acl.ResolveToken": "Resolving a token to its permissions.",
-    "consul.acl.login": "Logins.",
-    "consul.acl.logout": "Logouts.",
+    "consul.acl.ResolveToken": "Milliseconds to resolve an ACL token to its permissions.",
+    "consul.acl.login": "Milliseconds per ACL login.",
+    "consul.acl.logout": "Milliseconds per ACL logout.",
     **{
-        f"consul.acl.{kind}.{done}": f"{change} {what}."
+        f"consul.acl.{kind}.{done}": f"Milliseconds to {change} an ACL {what}."
         for kind, what in (
-            ("authmethod", "auth methods"),
-            ("bindingrule", "binding rules"),
-            ("policy", "policies"),
-            ("role", "roles"),
-            ("token", "tokens"),
+            ("authmethod", "auth method"),
+            ("bindingrule", "binding rule"),
+            ("policy", "policy"),
+            ("role", "role"),
+            ("token", "token"),
         )
-        for done, change in (("upsert", "Writing"), ("delete", "Deleting"))
+        for done, change in (("upsert", "create or update"), ("delete", "delete"))
     },
-    "consul.catalog.deregister": "Deregistrations in the catalog.",
-    "consul.catalog.register": "Registrations in the catalog.",
-    "consul.dns.domain_query": "Forward DNS lookups.",
-    "consul.dns.ptr_query": "Reverse DNS lookups.",
-    "consul.kvs.apply": "Changes of keys.",
-    "consul.raft.leader.lastContact": "Time since the leader's last contact with a follower.",
+    "consul.catalog.deregister": "Milliseconds per catalog deregistration.",
+    "consul.catalog.register": "Milliseconds per catalog registration.",
+    "consul.dns.domain_query": "Milliseconds per forward DNS lookup.",
+    "consul.dns.ptr_query": "Milliseconds per reverse DNS lookup.",
+    "consul.kvs.apply": "Milliseconds per write to the KV store.",
+    "consul.raft.leader.lastContact": (
+        "Milliseconds since the leader's last contact with a follower."
+    ),
     "consul.runtime.gc_pause_ns": "Garbage collection pauses, in nanoseconds.",
     "consul.serf.queue.Event": "Number of user events in the gossip queue.",
     "consul.serf.queue.Intent": "Number of join and leave intents in the gossip queue.",
     "consul.serf.queue.Query": "Number of queries in the gossip queue.",
-    "consul.prepared-query.apply": "Changes of prepared queries.",
-    "consul.prepared-query.execute": "Executions of prepared queries.",
-    "consul.session.apply": "Creating and destroying sessions.",
-    "consul.session.renew": "Renewing sessions.",
-    "consul.txn.apply": "Transactions that change something.",
-    "consul.txn.read": "Transactions that only read.",
+    "consul.prepared-query.apply": "Milliseconds to write or delete a prepared query.",
+    "consul.prepared-query.execute": "Milliseconds to execute a prepared query.",
+    "consul.session.apply": "Milliseconds to create or destroy a session.",
+    "consul.session.renew": "Milliseconds to renew a session.",
+    "consul.txn.apply": "Milliseconds per write transaction.",
+    "consul.txn.read": "Milliseconds per read-only transaction.",
 }
 
 #: Maps the name of a state function, or of its module, to the metric that times the call.

@@ -83,7 +83,7 @@ def read_watch(value: Any) -> Mapping[str, Any]:
     if kind != "script":
         raise Malformed(f"watches: handler_type must be script or http, not {kind!r}")
     if bool(watch.get("args")) == bool(watch.get("handler")):
-        raise Malformed("watches: a watch needs either args or a handler")
+        raise Malformed("watches: a script watch must set exactly one of 'args' and 'handler'")
     return watch
 
 
@@ -140,7 +140,7 @@ async def _follow(options: Sequence[str], environment: Mapping[str, str]) -> Non
         except asyncio.CancelledError:
             await kill(process)
             raise
-        LOGGER.warning("the watch %s exited with code %d, restarting", options[0], code)
+        LOGGER.warning("the watch process (%s) exited with code %d; restarting", options[0], code)
         await asyncio.sleep(_PAUSE)
 
 
@@ -172,7 +172,7 @@ def send(request: Mapping[str, Any], text: str, index: int) -> None:
     }
     result = asyncio.run(http.run(definition))
     if result.status != PASSING:
-        print(f"watch: {result.output}", file=sys.stderr)  # noqa: T201 - the handler's output
+        print(f"watch: the HTTP handler failed: {result.output}", file=sys.stderr)  # noqa: T201 - the handler's output
 
 
 if __name__ == "__main__":

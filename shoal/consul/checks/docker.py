@@ -27,7 +27,7 @@ async def run(definition: dict[str, Any]) -> Result:
         try:
             return await _run(session, definition)
         except (aiohttp.ClientError, OSError, KeyError, TypeError, ValueError) as error:
-            return Result(CRITICAL, f"Docker: {error or type(error).__name__}")
+            return Result(CRITICAL, f"Docker API request failed: {error or type(error).__name__}")
 
 
 async def _run(session: aiohttp.ClientSession, definition: dict[str, Any]) -> Result:

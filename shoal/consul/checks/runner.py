@@ -251,7 +251,9 @@ class Checks:
                 if limit and now - since >= max(limit, REAP_MIN):
                     service = check.record["ServiceID"]
                     LOGGER.warning(
-                        "deregistered the service %r: it was critical for too long", service
+                        "deregistered the service %r: one of its checks was critical for longer "
+                        "than DeregisterCriticalServiceAfter",
+                        service,
                     )
                     with suppress(ConsulError):  # another check already deregistered the service
                         self._local.remove_service(service)

@@ -73,7 +73,7 @@ def services(line: Line) -> int:
     return 0
 
 
-_META: Final = Option("node-meta", "Only nodes with this metadata.", "key=value")
+_META: Final = Option("node-meta", "Include only nodes that have this metadata.", "key=value")
 
 COMMANDS: Final = {
     "datacenters": Command(
@@ -85,9 +85,13 @@ COMMANDS: Final = {
         options=(
             _META,
             Option("detailed", "Show all addresses, and the metadata."),
-            Option("filter", "Only nodes that match this expression.", "expression"),
-            Option("near", "Sort by the distance to this node; _agent is the agent's own.", "node"),
-            Option("service", "Only nodes with this service.", "name"),
+            Option("filter", "List only nodes that match this filter expression.", "expression"),
+            Option(
+                "near",
+                "Sort by round-trip time from this node; _agent means the agent's node.",
+                "node",
+            ),
+            Option("service", "List only nodes that provide this service.", "name"),
         ),
         reads=True,
     ),
@@ -96,7 +100,7 @@ COMMANDS: Final = {
         about="Lists the services.",
         options=(
             _META,
-            Option("node", "Only services of this node.", "name"),
+            Option("node", "List only the services on this node.", "name"),
             Option("tags", "Show the tags of each service."),
         ),
         reads=True,

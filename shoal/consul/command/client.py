@@ -201,7 +201,7 @@ class Client:
             raise RequestError(f"Unknown protocol scheme: {self._scheme}")
         found = _PLACE.fullmatch(self._host)
         if found is None:
-            raise RequestError(f"not HOST:PORT: {self._host!r}")
+            raise RequestError(f"the agent's address must be HOST:PORT, not {self._host!r}")
         host, port = found[1] or found[2] or "127.0.0.1", found[3]
         if self._scheme != "https":
             return HTTPConnection(host, int(port or 80), timeout=timeout)

@@ -154,9 +154,13 @@ COMMAND: Final = Command(
     stopped=0,
     options=(
         Option("archive", "Whether to create a .tar.gz archive; true by default."),
-        Option("capture", f"One of {', '.join(_TARGETS)}; may be given several times.", "what"),
+        Option(
+            "capture",
+            f"The data to capture: one of {', '.join(_TARGETS)}; may be given several times.",
+            "what",
+        ),
         Option("duration", "How long to capture; 2m by default.", "duration"),
         Option("interval", "How often to read the metrics; 30s by default.", "duration"),
-        Option("output", "The archive, without .tar.gz.", "path"),
+        Option("output", "The path of the archive, without the .tar.gz suffix.", "path"),
     ),
 )

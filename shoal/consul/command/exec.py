@@ -118,11 +118,19 @@ COMMAND: Final = Command(
     takes="[COMMAND ...]",
     stopped=1,
     options=(
-        Option("node", "Only on nodes whose name matches.", "regexp"),
-        Option("prefix", "The prefix of the keys of the job; _rexec by default.", "key"),
+        Option("node", "Run only on nodes whose name matches this regular expression.", "regexp"),
+        Option("prefix", "The KV prefix under which the job is stored; _rexec by default.", "key"),
         Option("script", "A file to run instead of a command.", "file"),
-        Option("service", "Only on nodes with a service whose name matches.", "regexp"),
-        Option("tag", "Only on nodes where that service has a matching tag.", "regexp"),
+        Option(
+            "service",
+            "Run only on nodes with a service whose name matches this regular expression.",
+            "regexp",
+        ),
+        Option(
+            "tag",
+            "With -service: require a service tag that matches this regular expression.",
+            "regexp",
+        ),
         Option("wait", "Stop after this long without output from any node.", "duration"),
     ),
     reads=True,

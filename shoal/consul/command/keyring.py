@@ -49,13 +49,13 @@ def _list(pools: list[dict[str, Any]]) -> None:
 COMMAND: Final = Command(
     run=keyring,
     failed="error:",
-    about="Changes the keys that encrypt gossip, in all pools: install a new one, use it, remove "
-    "the old one.",
+    about="Manages the gossip encryption keys of all pools. To rotate keys, -install a new key, "
+    "-use the new key, and -remove the old key.",
     options=(
         Option("install", "Install an additional key on all members.", "key"),
         Option("list", "List the keys, and how many members have each."),
-        Option("local-only", "With -list: only the keys of the local datacenter."),
-        Option("relay-factor", "Accepted, but without effect.", "number"),
+        Option("local-only", "With -list: list only the keys of the local datacenter."),
+        Option("relay-factor", "Accepted for compatibility with Consul; has no effect.", "number"),
         Option("remove", "Remove a key that is not in use.", "key"),
         Option("use", "Encrypt with this installed key from now on.", "key"),
     ),

@@ -185,7 +185,9 @@ def import_(line: Line) -> int:
         ]
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         reason = f"Cannot unmarshal data: {type(error).__name__}: {error}"
-        raise CommandError(f"Error! {reason}; it must be the output of `kv export`") from None
+        raise CommandError(
+            f"Error! {reason}; the input must be the output of `kv export`"
+        ) from None
     for key, flags, value in values:
         full = f"{prefix}/{key}" if prefix else key.removeprefix("/")
         try:
@@ -197,7 +199,7 @@ def import_(line: Line) -> int:
 
 
 _CAS: Final = (
-    Option("cas", "Only if the key's ModifyIndex equals -modify-index."),
+    Option("cas", "Change the key only if its ModifyIndex equals -modify-index."),
     Option("modify-index", "The index for -cas; 0 if the key must not exist.", "number"),
 )
 
@@ -240,10 +242,10 @@ COMMANDS: Final = {
         takes="KEY [DATA]",
         options=(
             *_CAS,
-            Option("acquire", "Lock the key for the session of -session."),
-            Option("base64", "The value is in base64."),
+            Option("acquire", "Acquire the key's lock for the session given by -session."),
+            Option("base64", "Decode the value from base64 before writing it."),
             Option("flags", "An integer to store with the key.", "number"),
-            Option("release", "Unlock the key."),
+            Option("release", "Release the key's lock, which the session given by -session holds."),
             Option("session", "The session for -acquire and -release.", "id"),
         ),
         reads=True,

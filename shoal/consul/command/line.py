@@ -67,15 +67,15 @@ class Command(NamedTuple):
 
 #: The options for the connection to an agent, the same for all commands.
 HTTP_OPTIONS: Final = (
-    Option("ca-file", "The CA of the agent's certificate (CONSUL_CACERT).", "file"),
+    Option("ca-file", "The CA file for verifying the agent's certificate (CONSUL_CACERT).", "file"),
     Option("ca-path", "A directory of CA certificates (CONSUL_CAPATH).", "folder"),
     Option("client-cert", "The client certificate (CONSUL_CLIENT_CERT).", "file"),
     Option("client-key", "The client certificate's key (CONSUL_CLIENT_KEY).", "file"),
     Option(
         "http-addr", "The agent's address, by default 127.0.0.1:8500 (CONSUL_HTTP_ADDR).", "address"
     ),
-    Option("tls-server-name", "The agent's name in its certificate.", "name"),
-    Option("token", "The token to use (CONSUL_HTTP_TOKEN).", "secret"),
+    Option("tls-server-name", "The server name to expect in the agent's certificate.", "name"),
+    Option("token", "The ACL token to use (CONSUL_HTTP_TOKEN).", "secret"),
     Option("token-file", "A file that contains the token (CONSUL_HTTP_TOKEN_FILE).", "file"),
 )
 READ_OPTIONS: Final = (

@@ -146,7 +146,10 @@ class Lock:
             known = json.loads(base64.b64decode(entry["Value"]))
             limit, holders = known["Limit"], dict(known["Holders"])
         except (KeyError, TypeError, ValueError):
-            raise CommandError(f"{self._prefix}/.lock is not a semaphore") from None
+            raise CommandError(
+                f"Lock acquisition failed: the value of {self._prefix}/.lock is not a semaphore "
+                "record"
+            ) from None
         if limit != self._limit:
             reason = f"existing semaphore limit is {limit}, not {self._limit}"
             raise CommandError(f"Lock acquisition failed: {reason}")
@@ -279,21 +282,24 @@ def _guard(child: subprocess.Popen[bytes], held: Lock, retries: int) -> None:
 
 COMMAND: Final = Command(
     run=lock,
-    about="Runs a command while it holds a lock, so that no other holder runs at the same time. "
+    about="Acquires a lock, runs a command, and releases the lock. "
     "The command is terminated if the lock is lost.",
     takes="PREFIX COMMAND ...",
     stopped=0,
     options=(
         Option("child-exit-code", "Exit with code 2 if the command fails."),
         Option(
-            "monitor-retry", "How many times to retry if the agent fails; 3 by default.", "number"
+            "monitor-retry",
+            "How many times to retry a failed check of the lock before terminating the command; 3 "
+            "by default.",
+            "number",
         ),
         Option("n", "How many holders the lock may have; 1 by default.", "number"),
         Option("name", "The session's name.", "string"),
         Option("pass-stdin", "Pass standard input to the command."),
         Option("shell", "Whether to run the command in a shell; true by default."),
         Option("timeout", "How long to wait for the lock; forever by default.", "duration"),
-        Option("try", "The former name of -timeout.", "duration"),
-        Option("verbose", "Accepted, but without effect."),
+        Option("try", "A deprecated alias of -timeout.", "duration"),
+        Option("verbose", "Accepted for compatibility with Consul; has no effect."),
     ),
 )

@@ -43,7 +43,9 @@ COMMAND: Final = Command(
             "meta", "Metadata for the token's description; may be given several times.", "key=value"
         ),
         Option("method", "The name of the auth method.", "name"),
-        Option("token-sink-file", "The file for the secret of the new token.", "file"),
+        Option(
+            "token-sink-file", "The file to which the new token's secret ID is written.", "file"
+        ),
     ),
     reads=True,
 )

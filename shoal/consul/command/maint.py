@@ -48,9 +48,9 @@ COMMAND: Final = Command(
     about="Enables or disables maintenance mode for the agent's node or one of its services, which "
     "DNS and health queries then treat as failed. Without options, lists what is in maintenance.",
     options=(
-        Option("disable", "End the maintenance."),
-        Option("enable", "Begin the maintenance."),
-        Option("reason", "A human-readable reason.", "text"),
-        Option("service", "For this service only.", "id"),
+        Option("disable", "Disable maintenance mode."),
+        Option("enable", "Enable maintenance mode."),
+        Option("reason", "A human-readable reason for the maintenance.", "text"),
+        Option("service", "Apply to the service with this ID instead of the whole node.", "id"),
     ),
 )

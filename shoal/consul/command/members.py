@@ -62,11 +62,13 @@ def _tags(member: dict[str, Any]) -> str:
 COMMAND: Final = Command(
     run=members,
     failed="Error retrieving members:",
-    about="Lists the members of a cluster, as the agent knows them.",
+    about="Lists the cluster members that the agent knows of.",
     options=(
         Option("detailed", "Show all tags."),
-        Option("segment", "Only members of a segment.", "name"),
-        Option("status", "Only members whose status matches.", "regexp"),
+        Option("segment", "List only the members of this network segment.", "name"),
+        Option(
+            "status", "List only members whose status matches this regular expression.", "regexp"
+        ),
         Option("wan", "List the servers of all datacenters; the agent must be a server."),
     ),
 )

@@ -151,7 +151,7 @@ COMMANDS: Final = {
         about="Removes a permanently failed server.",
         options=(
             Option("address", "The server's address with its port.", "address"),
-            Option("id", "The server's id.", "id"),
+            Option("id", "The server's ID.", "id"),
         ),
     ),
     "autopilot get-config": Command(
@@ -159,21 +159,33 @@ COMMANDS: Final = {
     ),
     "autopilot set-config": Command(
         run=set_config,
-        about="Changes the autopilot settings.",
+        about="Changes the stored autopilot settings. Shoal stores these settings for "
+        "compatibility with Consul, but they have no effect.",
         options=(
-            Option("cleanup-dead-servers", "Whether dead servers are removed automatically."),
+            Option(
+                "cleanup-dead-servers",
+                "No effect; in Consul, whether dead servers are removed automatically.",
+            ),
             Option(
                 "last-contact-threshold",
-                "Maximum time without leader contact for a healthy server.",
+                "No effect; in Consul, the maximum time without leader contact for a healthy "
+                "server.",
                 "duration",
             ),
             Option(
-                "max-trailing-logs", "Maximum log entries that a healthy server may lag.", "number"
+                "max-trailing-logs",
+                "No effect; in Consul, the number of log entries by which a healthy server may "
+                "lag.",
+                "number",
             ),
-            Option("min-quorum", "Minimum number of servers to keep.", "number"),
+            Option(
+                "min-quorum",
+                "No effect; in Consul, the minimum number of servers that autopilot keeps.",
+                "number",
+            ),
             Option(
                 "server-stabilization-time",
-                "How long a new server must be healthy to become a voter.",
+                "No effect; in Consul, how long a new server must be healthy to become a voter.",
                 "duration",
             ),
         ),
@@ -181,7 +193,7 @@ COMMANDS: Final = {
     "autopilot state": Command(
         run=state,
         about="Prints the health of the servers.",
-        options=(Option("format", "pretty or json.", "format"),),
+        options=(Option("format", "The output format: pretty or json.", "format"),),
         reads=True,
     ),
 }

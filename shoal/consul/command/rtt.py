@@ -44,7 +44,10 @@ def _of_servers(datacenters: list[dict[str, Any]]) -> dict[str, Any]:
 
 COMMAND: Final = Command(
     run=rtt,
-    about="Estimates the round trip between two nodes; the second is the agent's by default.",
+    about="Estimates the round-trip time between two nodes. The second node defaults to the "
+    "agent's node.",
     takes="NODE [NODE]",
-    options=(Option("wan", "The arguments are server names: NAME.DATACENTER."),),
+    options=(
+        Option("wan", "Use WAN coordinates; each argument must name a server as NAME.DATACENTER."),
+    ),
 )

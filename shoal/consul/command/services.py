@@ -39,7 +39,7 @@ def _definitions(line: Line, doing: str) -> list[dict[str, Any]]:
     except (ConfigurationError, TypeError, ValueError) as error:
         raise CommandError(f"Error reading the definition: {error}") from None
     if not found_all:
-        raise CommandError("Error reading the definition: it has no service")
+        raise CommandError("Error reading the definition: the files define no service")
     return found_all
 
 
@@ -65,19 +65,19 @@ COMMANDS: Final = {
         run=deregister,
         about="Deregisters the services defined in files, or by -id.",
         takes="[FILE ...]",
-        options=(Option("id", "The service.", "id"),),
+        options=(Option("id", "The ID of the service to deregister.", "id"),),
     ),
     "register": Command(
         run=register,
-        about="Registers the services of files, or one that the options describe.",
+        about="Registers the services defined in files, or one service described by the options.",
         takes="[FILE ...]",
         options=(
             Option("address", "The service address; the node's address by default.", "address"),
             Option("id", "The service ID, unique on the node; the name by default.", "id"),
-            Option("meta", "Metadata; may be given several times.", "key=value"),
-            Option("name", "Its name.", "name"),
-            Option("port", "Its port.", "number"),
-            Option("tag", "A tag; may be given several times.", "tag"),
+            Option("meta", "Service metadata; may be given several times.", "key=value"),
+            Option("name", "The service name.", "name"),
+            Option("port", "The service port.", "number"),
+            Option("tag", "A service tag; may be given several times.", "tag"),
         ),
     ),
 }

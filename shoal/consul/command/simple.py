@@ -142,9 +142,21 @@ COMMANDS: Final = {
         takes="[PAYLOAD]",
         options=(
             Option("name", "The event's name.", "string"),
-            Option("node", "Only on nodes whose name matches.", "regexp"),
-            Option("service", "Only on nodes with a service whose name matches.", "regexp"),
-            Option("tag", "Only on nodes where that service has a matching tag.", "regexp"),
+            Option(
+                "node",
+                "Deliver only to nodes whose name matches this regular expression.",
+                "regexp",
+            ),
+            Option(
+                "service",
+                "Deliver only to nodes with a service whose name matches this regular expression.",
+                "regexp",
+            ),
+            Option(
+                "tag",
+                "With -service: require a service tag that matches this regular expression.",
+                "regexp",
+            ),
         ),
         reads=True,
     ),
@@ -172,7 +184,7 @@ COMMANDS: Final = {
     ),
     "logout": Command(
         run=logout,
-        about="Deletes the token of -token, if it comes from a login.",
+        about="Deletes the token given by -token, which `login` must have created.",
         reads=True,
         failed="Error destroying token:",
     ),
@@ -200,7 +212,7 @@ COMMANDS: Final = {
     ),
     "version": Command(
         run=version,
-        about="Prints the version of Consul that agents announce, and Shoal's own.",
+        about="Prints the Consul version that agents report, and the Shoal version.",
         asks=False,
     ),
 }

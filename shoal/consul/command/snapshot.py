@@ -53,7 +53,7 @@ def restore(line: Line) -> int:
 def _take_over(line: Line, state: bytes) -> int:
     try:
         for told in take_over(line.client, read_records(state)):
-            print(f"Taken over: {told}", flush=True)
+            print(f"Imported {told}", flush=True)
     except BadArchive as error:
         raise CommandError(f"Error restoring snapshot: {error}") from None
     return 0
@@ -116,7 +116,7 @@ def _size(size: int) -> str:
 
 def _file(line: Line) -> str:
     if len(line.rest) != 1:
-        raise CommandError("This command takes one argument: the file", shows_usage=True)
+        raise CommandError("This command takes one argument: the snapshot file", shows_usage=True)
     return line.rest[0]
 
 

@@ -16,7 +16,9 @@ def template(line: Line) -> int:
     """Write files from templates, and keep them up to date."""
     jobs = [read_job(text) for text in (*line.values.get("template", ()), *line.rest)]
     if not jobs:
-        raise CommandError("No template is given: pass SOURCE:TARGET:COMMAND", shows_usage=True)
+        raise CommandError(
+            "No template was specified: pass SOURCE[:TARGET[:COMMAND]]", shows_usage=True
+        )
     if line.has("dry"):
         jobs = [type(job)(job.source, None) for job in jobs]
 
@@ -42,7 +44,11 @@ COMMAND: Final = Command(
     options=(
         Option("dry", "Print the files instead of writing them."),
         Option("once", "Exit when all files are written."),
-        Option("template", "A template, as in the arguments; may be given several times.", "job"),
+        Option(
+            "template",
+            "A template as SOURCE[:TARGET[:COMMAND]]; may be given several times.",
+            "job",
+        ),
     ),
     reads=True,
 )

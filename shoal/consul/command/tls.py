@@ -182,14 +182,18 @@ def _load(ca_file: str, key_file: str) -> tuple[x509.Certificate, _Signing]:
     except (OSError, TypeError, ValueError) as error:
         _refuse_file("CA key", key_file, error)
     if not isinstance(key, _Signing):
-        raise CommandError(f"Error reading CA key: {key_file}: neither of RSA nor ECDSA")
+        raise CommandError(f"Error reading CA key: {key_file}: the key must be an RSA or ECDSA key")
     if key.public_key() != ca.public_key():
         raise CommandError(f"{key_file} is not the key of {ca_file}")
     return ca, key
 
 
 def _refuse_file(what: str, file: str, error: Exception) -> NoReturn:
-    reason = (error.strerror or "").lower() if isinstance(error, OSError) else "not in PEM"
+    reason = (
+        (error.strerror or "").lower()
+        if isinstance(error, OSError)
+        else "the content is not valid, unencrypted PEM"
+    )
     raise CommandError(f"Error reading {what}: open {file}: {reason}") from None
 
 
@@ -213,7 +217,7 @@ def _save(
     print(f"==> Saved {files[1]}")
 
 
-_DOMAIN: Final = Option("domain", "The domain of Consul's names; consul by default.", "domain")
+_DOMAIN: Final = Option("domain", "Consul's DNS domain; consul by default.", "domain")
 
 COMMANDS: Final = {
     "ca create": Command(
@@ -247,14 +251,18 @@ COMMANDS: Final = {
                 "An additional IP address; may be given several times.",
                 "address",
             ),
-            Option("ca", "The CA; DOMAIN-agent-ca.pem by default.", "file"),
-            Option("cli", "For commands."),
-            Option("client", "For a client agent."),
+            Option("ca", "The CA's certificate file; DOMAIN-agent-ca.pem by default.", "file"),
+            Option("cli", "Create a certificate for command-line clients."),
+            Option("client", "Create a certificate for a client agent."),
             Option("days", f"The validity period; {_CERT_DAYS} days by default.", "number"),
             Option("dc", "The datacenter; dc1 by default.", "name"),
             Option("key", "The CA's key; DOMAIN-agent-ca-key.pem by default.", "file"),
-            Option("node", "Add the name of this server: NODE.server.DC.DOMAIN.", "name"),
-            Option("server", "For a server."),
+            Option(
+                "node",
+                "With -server: add the DNS name NODE.server.DC.DOMAIN for this node.",
+                "name",
+            ),
+            Option("server", "Create a certificate for a server agent."),
         ),
         asks=False,
     ),

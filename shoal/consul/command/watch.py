@@ -121,11 +121,15 @@ COMMAND: Final = Command(
     options=(
         Option("key", "The key, for -type=key.", "key"),
         Option("name", "The event name, for -type=event.", "name"),
-        Option("passingonly", "Only healthy instances, for -type=service."),
+        Option("passingonly", "For -type=service: include only healthy instances."),
         Option("prefix", "The key prefix, for -type=keyprefix.", "prefix"),
         Option("service", "The service, for -type=service or -type=checks.", "name"),
         Option("shell", "Whether to run the command in a shell; true by default."),
-        Option("state", "For -type=checks: any, passing, warning or critical.", "state"),
+        Option(
+            "state",
+            "For -type=checks, the state to watch: any, passing, warning or critical.",
+            "state",
+        ),
         Option("tag", "For -type=service: a required tag; may be given several times.", "tag"),
         Option("type", f"What to watch: {', '.join(_KINDS)}.", "type"),
     ),

@@ -163,7 +163,11 @@ async def login(agent: Agent, request: Request) -> Response:
     """Exchange an auth method's bearer token for a Consul token."""
     body = request.decode(_LOGIN, "Bad request: Failed to decode request body: ")
     if not agent.datacenters.is_here(request.datacenter):
-        refuse(500, "Log in at an agent of that datacenter")
+        refuse(
+            500,
+            "Logins are not forwarded to other datacenters: send the request to an agent of the "
+            "target datacenter",
+        )
     method, token = body.get("AuthMethod", ""), body.get("BearerToken", "")
     return json_of(await agent.log_in(method, token, body.get("Meta", {})))
 

@@ -124,7 +124,7 @@ async def fetch_keys(settings: Settings) -> dict[str, Any]:
         if not isinstance(told, dict) or told.get("issuer", "").rstrip("/") != (
             settings.discovery_url
         ):
-            raise ConsulError(500, f"{place} names a different issuer")
+            raise ConsulError(500, f"the issuer in {place} does not match OIDCDiscoveryURL")
         url = str(told.get("jwks_uri"))
     try:
         keys = jwt.PyJWKSet.from_dict(await fetch(url, settings.authority)).keys

@@ -69,7 +69,7 @@ class LoginService:
             raise ConsulError(403, f'ACL not found: auth method "{method}" not found')
         known, rules = reply.value
         if len(token) > TOKEN_MAX:
-            raise ConsulError(403, "Permission denied: the token is too long")
+            raise ConsulError(403, "Permission denied: the bearer token is too long")
         identity = await self._identify(known, token)
         links = bind(rules, known["Type"], identity, self._datacenter)
         about = "token created via login"
@@ -111,13 +111,15 @@ class LoginService:
             keys = await self._keys.keys(settings, token)
             return jwt.identity_of(jwt.verify(token, keys, settings), settings)
         except (ValueError, RecursionError):
-            raise ConsulError(403, "Permission denied: the token is malformed") from None
+            raise ConsulError(403, "Permission denied: the bearer token is malformed") from None
         except ConsulError as error:
             if error.status != 500:
                 raise
             # Do not reveal the issuer's address to an unauthenticated client.
             LOGGER.warning("a login with the auth method %s failed: %s", method["Name"], error.text)
-            raise ConsulError(500, "the token issuer does not respond") from None
+            raise ConsulError(
+                500, "the request to the token issuer failed; see the server's log"
+            ) from None
 
 
 def _has_texts(meta: dict[Any, Any]) -> bool:

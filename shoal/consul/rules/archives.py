@@ -66,7 +66,9 @@ def unpack(data: bytes) -> tuple[dict[str, Any], bytes]:
     except tarfile.TarError as error:
         raise BadArchive(f"failed to read snapshot file: {error}") from None
     if {_META, _STATE, _SUMS} - files.keys():
-        raise BadArchive("failed to read snapshot file: a part of it is missing")
+        raise BadArchive(
+            f"failed to read snapshot file: the archive must contain {_META}, {_STATE} and {_SUMS}"
+        )
     _check_sums(files)
     try:
         meta = json.loads(files[_META])

@@ -126,7 +126,7 @@ def _flag(value: Any) -> bool:
 
 def _count(value: Any) -> int:
     if not isinstance(value, int) or value < 0:
-        raise ValueError(f"expected a number from 0, got {value!r}")
+        raise ValueError(f"expected a non-negative integer, got {value!r}")
     return value
 
 

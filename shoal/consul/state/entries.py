@@ -138,7 +138,7 @@ def run(state: Reader, kind: str, what: Record) -> list[Record]:
         if found is None:
             raise ConsulError(409, f"{entry.name(what)} doesn't exist")
         return [{kind: entry.describe(found)}] if may_read else []
-    assert isinstance(state, Draft), "only an entry of the log can change the state"
+    assert isinstance(state, Draft), "a write operation was called outside a log entry"
     wanted, index = what[kind].get("ModifyIndex", 0), 0 if found is None else found["ModifyIndex"]
     is_stale = wanted != index or (verb == "delete-cas" and found is None)
     if verb in {"cas", "delete-cas"} and is_stale:

@@ -139,7 +139,7 @@ class Datacenters:
         Raises:
             ConsulError: The event is too large.
         """
-        assert self._pool is not None, "without a pool there are no other datacenters"
+        assert self._pool is not None, "sending an event to another datacenter requires a WAN pool"
         try:
             data = event.encode() + b"\0" + payload
             if isinstance(self._pool, WanClient):

@@ -282,4 +282,4 @@ def unescape(text: str) -> str:
     try:
         return unquote_to_bytes(text).decode()
     except UnicodeDecodeError:
-        raise BadQuery("not UTF-8") from None
+        raise BadQuery("the unescaped URL is not valid UTF-8") from None

@@ -262,7 +262,9 @@ class HttpServer:
         except ConsulError as error:
             return text_of(error.text, error.status, headers=error.headers)
         except Exception:
-            LOGGER.exception("%s %s failed", method, route)  # the rest of the path may be a secret
+            LOGGER.exception(
+                "the HTTP request %s %s failed with an internal error", method, route
+            )  # the rest of the path may be a secret
             return text_of("internal error", 500)
         finally:
             self._agent.telemetry.answered(method, route, began)

@@ -135,7 +135,7 @@ def _file(path: str) -> dict[str, str]:
     except (yaml.YAMLError, ValueError) as error:
         raise ConfigurationError(f"--config-file {path!r} is not YAML: {error}") from error
     if not isinstance(found, dict):
-        raise ConfigurationError(f"--config-file {path!r} has no settings")
+        raise ConfigurationError(f"--config-file {path!r} must contain a YAML mapping")
     values: dict[str, Any] = {}
     for name, value in found.items():
         if name in _SECTIONS and isinstance(value, dict | None):

@@ -41,4 +41,7 @@ def read_retention(mode: str, text: str) -> Retention:
         is_hours = text.isascii() and text.isdecimal()
         return Retention(seconds=parse_duration(f"{text}h" if is_hours else text) / SECOND)
     except ValueError:
-        raise ConfigurationError(f"--auto-compaction-retention: {text!r} is malformed") from None
+        raise ConfigurationError(
+            "--auto-compaction-retention must be a number of revisions (mode revision), or a "
+            f"number of hours or a duration such as 30m (mode periodic), not {text!r}"
+        ) from None

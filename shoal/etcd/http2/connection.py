@@ -202,13 +202,18 @@ class Connection:
             start = at + HEAD_SIZE
             high, size, kind, flags, number = HEAD.unpack_from(buffer, at)
             if high or size > PAYLOAD_MAX:
-                raise ConnectionFailed(Error.FRAME_SIZE_ERROR, "a frame is too large")
+                raise ConnectionFailed(
+                    Error.FRAME_SIZE_ERROR, "the frame exceeds the maximum frame size"
+                )
             at = start + size
             if at > end:
                 return buffer[start - HEAD_SIZE :]
             number &= WINDOW_MAX
             if self._heading is not None and (kind != CONTINUATION or number != self._heading[0]):
-                raise ConnectionFailed(Error.PROTOCOL_ERROR, "headers are incomplete")
+                raise ConnectionFailed(
+                    Error.PROTOCOL_ERROR,
+                    "expected a CONTINUATION frame for the unfinished header block",
+                )
             if kind in handlers:  # frames of other types must be ignored
                 handlers[kind](flags, number, buffer[start:at])
         return buffer[at:]
@@ -221,7 +226,9 @@ class Connection:
 
     def _take_continuation(self, flags: int, number: int, payload: bytes) -> None:  # noqa: ARG002
         if self._heading is None:
-            raise ConnectionFailed(Error.PROTOCOL_ERROR, "no headers to continue")
+            raise ConnectionFailed(
+                Error.PROTOCOL_ERROR, "CONTINUATION frame without a preceding HEADERS frame"
+            )
         self._add_headers(flags, payload)
 
     def _take_settings(self, flags: int, number: int, payload: bytes) -> None:  # noqa: ARG002
@@ -247,7 +254,7 @@ class Connection:
             self._owner.was_reset(stream)
 
     def _take_push(self, flags: int, number: int, payload: bytes) -> None:  # noqa: ARG002
-        raise ConnectionFailed(Error.PROTOCOL_ERROR, "PUSH_PROMISE from a client")
+        raise ConnectionFailed(Error.PROTOCOL_ERROR, "a client must not send PUSH_PROMISE")
 
     def _take_data(self, flags: int, number: int, payload: bytes) -> None:
         size = len(payload)
@@ -258,10 +265,12 @@ class Connection:
         stream = self.sender.streams.get(number)
         if stream is None:
             if number > self._last or not number:
-                raise ConnectionFailed(Error.PROTOCOL_ERROR, "data without a request")
+                raise ConnectionFailed(
+                    Error.PROTOCOL_ERROR, "DATA frame on a stream that was never opened"
+                )
             return  # the frame was in flight when the stream ended
         if stream.has_ended:
-            raise ConnectionFailed(Error.PROTOCOL_ERROR, "data after the end of a request")
+            raise ConnectionFailed(Error.PROTOCOL_ERROR, "DATA frame after END_STREAM")
         stream.unconfirmed += size
         if stream.unconfirmed > self._stream_window:
             raise ConnectionFailed(Error.FLOW_CONTROL_ERROR, "flow-control window exceeded")
@@ -272,7 +281,9 @@ class Connection:
         assert self._heading is not None
         self._block += part
         if len(self._block) > HEADERS_SIZE_MAX:
-            raise ConnectionFailed(Error.ENHANCE_YOUR_CALM, "the headers are too large")
+            raise ConnectionFailed(
+                Error.ENHANCE_YOUR_CALM, f"the header block exceeds {HEADERS_SIZE_MAX} bytes"
+            )
         if not flags & END_HEADERS:
             return
         (number, first_flags), self._heading = self._heading, None
@@ -281,7 +292,10 @@ class Connection:
         stream = self.sender.streams.get(number)
         if stream is not None:  # a trailer
             if stream.has_ended or not first_flags & END_STREAM:
-                raise ConnectionFailed(Error.PROTOCOL_ERROR, "headers within a request")
+                raise ConnectionFailed(
+                    Error.PROTOCOL_ERROR,
+                    "HEADERS frame after END_STREAM, or trailers without END_STREAM",
+                )
             stream.has_ended = True
             self._owner.received(stream, b"")
             return
@@ -297,13 +311,17 @@ class Connection:
 
     def _set(self, payload: bytes) -> None:
         if len(payload) % SETTING.size:
-            raise ConnectionFailed(Error.FRAME_SIZE_ERROR, "malformed settings")
+            raise ConnectionFailed(
+                Error.FRAME_SIZE_ERROR, "a SETTINGS payload must be a multiple of 6 bytes"
+            )
         for name, value in SETTING.iter_unpack(payload):
             if name == HEADER_TABLE_SIZE:
                 self.sender.shrink_header_table()
             elif name == INITIAL_WINDOW_SIZE:
                 if value > WINDOW_MAX:
-                    raise ConnectionFailed(Error.FLOW_CONTROL_ERROR, "a window is too large")
+                    raise ConnectionFailed(
+                        Error.FLOW_CONTROL_ERROR, "SETTINGS_INITIAL_WINDOW_SIZE exceeds 2^31-1"
+                    )
                 change, self._first_window = value - self._first_window, value
                 for stream in self.sender.streams.values():
                     stream.window += change
@@ -314,11 +332,16 @@ class Connection:
         if not number:
             self.sender.window += size
             if not size or self.sender.window > WINDOW_MAX:
-                raise ConnectionFailed(Error.FLOW_CONTROL_ERROR, "a window is out of range")
+                raise ConnectionFailed(
+                    Error.FLOW_CONTROL_ERROR,
+                    "WINDOW_UPDATE is 0 or overflows the connection's window",
+                )
         elif (stream := self.sender.streams.get(number)) is not None:
             stream.window += size
             if not size or stream.window > WINDOW_MAX:
-                raise ConnectionFailed(Error.FLOW_CONTROL_ERROR, "a window is out of range")
+                raise ConnectionFailed(
+                    Error.FLOW_CONTROL_ERROR, "WINDOW_UPDATE is 0 or overflows the stream's window"
+                )
             self.sender.take_turns(stream)
 
     # --- internals
@@ -334,17 +357,22 @@ class Connection:
             self._unread += 1
             if self._unread > UNREAD_MAX:
                 raise ConnectionFailed(
-                    Error.ENHANCE_YOUR_CALM, "the client does not read responses"
+                    Error.ENHANCE_YOUR_CALM,
+                    "too many control frames from a client that does not read the responses",
                 )
 
 
 def _unpadded(payload: bytes) -> bytes:
     if not payload or payload[0] >= len(payload):
-        raise ConnectionFailed(Error.PROTOCOL_ERROR, "malformed padding")
+        raise ConnectionFailed(
+            Error.PROTOCOL_ERROR, "the frame's padding length is missing or exceeds the payload"
+        )
     return payload[1 : len(payload) - payload[0]]
 
 
 def _number(payload: bytes) -> int:
     if len(payload) != NUMBER.size:
-        raise ConnectionFailed(Error.FRAME_SIZE_ERROR, "the frame payload must be 4 bytes")
+        raise ConnectionFailed(
+            Error.FRAME_SIZE_ERROR, "a RST_STREAM or WINDOW_UPDATE payload must be 4 bytes"
+        )
     return int(NUMBER.unpack(payload)[0])

@@ -60,7 +60,7 @@ class HeaderReader:
         try:
             headers = self._read(block)
         except (IndexError, HPACKDecodingError):
-            raise HeadersMalformed("malformed headers") from None
+            raise HeadersMalformed("the HPACK header block is malformed") from None
         if self._is_changed or len(self._known) == _KNOWN_MAX:
             self._known.clear()
         if not self._is_changed and len(block) <= _KNOWN_SIZE_MAX:
@@ -77,11 +77,15 @@ class HeaderReader:
                 header = self._entry(index)
             elif first & 0xE0 == 0x20:
                 if headers:
-                    raise HeadersMalformed("the table's size changes between headers")
+                    raise HeadersMalformed(
+                        "an HPACK table size update must precede all header fields"
+                    )
                 self._is_changed = True
                 self._size_max, at = _number(block, at, 0x1F)
                 if self._size_max > TABLE_SIZE:
-                    raise HeadersMalformed("the table is too large")
+                    raise HeadersMalformed(
+                        f"the HPACK dynamic table size exceeds {TABLE_SIZE} bytes"
+                    )
                 self._evict()
                 continue
             else:
@@ -100,7 +104,7 @@ class HeaderReader:
                     self._evict()
             size += len(header[0]) + len(header[1])
             if size > HEADERS_SIZE_MAX:
-                raise HeadersMalformed("the headers are too large")
+                raise HeadersMalformed(f"the decoded headers exceed {HEADERS_SIZE_MAX} bytes")
             headers.append(header)
         return headers
 
@@ -133,7 +137,7 @@ def _number(block: bytes, at: int, prefix: int) -> tuple[int, int]:
         number += (byte & 0x7F) << shift
         shift += 7
         if number > _NUMBER_MAX or shift > 28:
-            raise HeadersMalformed("a number is too large")
+            raise HeadersMalformed("an HPACK integer is too large")
         if byte < 0x80:
             return number, at
 

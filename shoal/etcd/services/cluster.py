@@ -167,10 +167,12 @@ class Cluster:
         await self._publish(only_own=True)
         if backend.member_id in state.learners:
             LOGGER.info(
-                "%s: is a learner, and does not vote until it is promoted", backend.node.name
+                "%s: this server is a learner, and does not vote until it is promoted",
+                backend.node.name,
             )
         elif state.learners and raft_id not in backend.node.raft.configuration.voters:
-            text = "%s: does not vote yet: it may be a learner added with peer URLs other than %s"
+            text = "%s: this server is not a voter yet; if it was added as a learner, "
+            "check that it was added with the peer URLs %s"
             LOGGER.warning(text, backend.node.name, ",".join(urls))
 
     async def member_add(self, message: bytes, caller: Caller) -> bytes:

@@ -80,13 +80,13 @@ class BoltReader:
                         yield inner, found
                     return
         except (struct.error, IndexError):
-            raise NotBolt("a page is damaged") from None
+            raise NotBolt("a bbolt page of the file is damaged") from None
 
     def _rows(self, at: int, depth: int) -> Iterator[tuple[bytes, bytes, int]]:
         """Yield the elements below a page: key, value and flags."""
         _, flags, count, _ = PAGE.unpack_from(self._data, at)
         if depth > _DEPTH_MAX or not flags & (LEAF | BRANCH):
-            raise NotBolt("a page is damaged")
+            raise NotBolt(f"the bbolt page at offset {at} is damaged")
         at += PAGE.size
         if flags & BRANCH:
             for place in range(at, at + count * BRANCH_ELEMENT.size, BRANCH_ELEMENT.size):

@@ -43,7 +43,8 @@ def refuse_foreign(directory: Path) -> None:
     """
     if (directory / "member").exists():
         raise CannotStart(
-            f"{directory} has the data of a real etcd. Stop etcd, and import the data with "
+            f"{directory} contains data that etcd itself wrote. Stop etcd, and import the data "
+            "with "
             f"`shoal etcd restore {directory}/member/snap/db --data-dir NEW_DIRECTORY`"
         )
 

@@ -217,7 +217,9 @@ class Call:
         elif isinstance(error, ShoalError):  # the server is stopping
             self._fail(EtcdError(Code.UNAVAILABLE, "etcdserver: server stopped"))
         else:  # a server bug fails this call only
-            LOGGER.error("%s failed", self.method.path, exc_info=error)
+            LOGGER.error(
+                "the gRPC call %s failed with an internal error", self.method.path, exc_info=error
+            )
             self._fail(EtcdError(Code.INTERNAL, "internal error"))
 
     def _head(self) -> bytes:

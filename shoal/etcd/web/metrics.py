@@ -52,11 +52,15 @@ def _calls(telemetry: Telemetry) -> Iterator[Family]:
         count for (_, code), count in telemetry.handled.items() if code == Code.UNAVAILABLE
     )
     yield counter(
-        "etcd_server_proposals_failed_total", "Calls that failed without a quorum.", failed
+        "etcd_server_proposals_failed_total",
+        "gRPC calls that failed with the code Unavailable.",
+        failed,
     )
     prefix = "etcd_network_client_grpc"
-    yield counter(f"{prefix}_received_bytes_total", "Bytes from clients.", telemetry.received)
-    yield counter(f"{prefix}_sent_bytes_total", "Bytes to clients.", telemetry.sent)
+    yield counter(
+        f"{prefix}_received_bytes_total", "Bytes received from gRPC clients.", telemetry.received
+    )
+    yield counter(f"{prefix}_sent_bytes_total", "Bytes sent to gRPC clients.", telemetry.sent)
 
 
 def _labels(path: str) -> Labels:
@@ -80,7 +84,9 @@ def _peers(backend: Backend) -> Iterator[Family]:
 
 def _watches(backend: Backend, watching: Watching) -> Iterator[Family]:
     yield gauge("etcd_debugging_mvcc_watcher_total", "Number of watches.", backend.etcd.watch_count)
-    yield gauge("etcd_debugging_mvcc_watch_stream_total", "Watch streams.", watching.stream_count)
+    yield gauge(
+        "etcd_debugging_mvcc_watch_stream_total", "Number of watch streams.", watching.stream_count
+    )
 
 
 def _name(code: int) -> str:
@@ -97,24 +103,36 @@ def _state(backend: Backend) -> Iterator[Family]:
     yield gauge(f"{server}_is_learner", "Whether this server is a learner.", int(is_learner))
     changes = node.timings.elections
     name = f"{server}_leader_changes_seen_total"
-    yield counter(name, "Leader changes.", changes.count)
+    yield counter(name, "Number of leader changes that this server has seen.", changes.count)
     name = f"{server}_proposals_committed_total"
-    yield gauge(name, "The last committed entry.", raft.commit_index)
-    yield gauge(f"{server}_proposals_applied_total", "The last applied entry.", backend.copy.index)
+    yield gauge(name, "Index of the last committed log entry.", raft.commit_index)
+    yield gauge(
+        f"{server}_proposals_applied_total",
+        "Index of the last applied log entry.",
+        backend.copy.index,
+    )
     pending = raft.last_index - backend.copy.index
-    yield gauge(f"{server}_proposals_pending", "Entries that are not applied.", pending)
+    yield gauge(
+        f"{server}_proposals_pending", "Number of log entries that are not applied yet.", pending
+    )
     yield gauge(f"{server}_quota_backend_bytes", "Storage quota in bytes.", backend.quota)
     yield gauge(
-        f"{server}_version", "1, labelled with the version.", {VERSION: 1}, "server_version"
+        f"{server}_version",
+        "Always 1; the label is the server version.",
+        {VERSION: 1},
+        "server_version",
     )
     yield gauge(
         f"{server}_id",
-        "1, labelled with the member ID.",
+        "Always 1; the label is the member ID.",
         {f"{backend.member_id:x}": 1},
         "server_id",
     )
     yield gauge(
-        "etcd_cluster_version", "1, labelled with the version.", {"3.5": 1}, "cluster_version"
+        "etcd_cluster_version",
+        "Always 1; the label is the cluster version.",
+        {"3.5": 1},
+        "cluster_version",
     )
     yield gauge(
         "etcd_debugging_mvcc_compact_revision",
@@ -124,7 +142,9 @@ def _state(backend: Backend) -> Iterator[Family]:
     yield gauge("etcd_mvcc_db_total_size_in_bytes", "Database size in bytes.", size)
     yield gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Used database size in bytes.", size)
     yield gauge("etcd_debugging_mvcc_keys_total", "Number of keys.", backend.copy.store.count(""))
-    yield gauge("etcd_debugging_mvcc_current_revision", "The revision.", etcd.revision)
+    yield gauge(
+        "etcd_debugging_mvcc_current_revision", "The current revision of the store.", etcd.revision
+    )
     leases = len(etcd.lease_leases().leases)
     yield gauge("etcd_debugging_lease_total", "Number of leases.", leases)
     for name, what, times in (
@@ -138,13 +158,17 @@ def _process() -> Iterator[Family]:
     usage = resource.getrusage(resource.RUSAGE_SELF)
     seconds = usage.ru_utime + usage.ru_stime
     yield counter("process_cpu_seconds_total", "CPU time in seconds.", seconds)
-    yield gauge("process_start_time_seconds", "Process start time.", _STARTED)
+    yield gauge(
+        "process_start_time_seconds",
+        "Process start time in seconds since the Unix epoch.",
+        _STARTED,
+    )
     resident = usage.ru_maxrss * (1 if sys.platform == "darwin" else 1024)
     status = Path("/proc/self/statm")
     if status.exists():
         resident = int(status.read_text().split()[1]) * resource.getpagesize()
         files = sum(1 for _ in Path("/proc/self/fd").iterdir())
-        yield gauge("process_open_fds", "Open files.", files)
+        yield gauge("process_open_fds", "Number of open file descriptors.", files)
     yield gauge("process_resident_memory_bytes", "Resident memory in bytes.", resident)
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     yield gauge("process_max_fds", "File descriptor limit.", limit)

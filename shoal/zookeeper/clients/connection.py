@@ -430,8 +430,8 @@ class Connection(asyncio.Protocol):
             async with asyncio.timeout(CATCH_UP_TIMEOUT):
                 await self._sessions.wait_for(zxid)
         except TimeoutError:
-            detail = f"it has seen {zxid:#x}, and this server is at {self._sessions.zxid:#x}"
-            self._reject("the client has seen a later zxid", detail)
+            detail = f"client's zxid {zxid:#x}, server's zxid {self._sessions.zxid:#x}"
+            self._reject("this server is behind the client", detail)
             return False
         return True
 

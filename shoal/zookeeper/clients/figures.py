@@ -101,12 +101,20 @@ class Figures:
     def _families(self) -> Iterator[Family]:
         for name, value in self.monitor().items():
             if not isinstance(value, str):
-                yield gauge(name, f"As {name} of `mntr`.", value)
+                yield gauge(name, f"The value that the `mntr` command reports for {name}.", value)
         timings = self.sessions.node.timings
         for name, what, times in (
-            ("fsynctime", "Milliseconds of a sync of the log.", timings.syncs),
-            ("quorum_ack_latency", "Milliseconds until a majority has a write.", timings.commits),
-            ("election_time", "Milliseconds without a leader.", timings.elections),
+            ("fsynctime", "Milliseconds per fsync of the Raft log.", timings.syncs),
+            (
+                "quorum_ack_latency",
+                "Milliseconds from a write request to its commit.",
+                timings.commits,
+            ),
+            (
+                "election_time",
+                "Milliseconds from the loss of a leader to the next leader.",
+                timings.elections,
+            ),
         ):
             yield Family(name, "summary", what, tuple(times.scaled(1000).summary()))
 

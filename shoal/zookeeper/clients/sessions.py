@@ -367,5 +367,5 @@ class Sessions:
         self._quotas_checked_at = now
         found = set(exceeded(self.copy.store, self.copy.zookeeper.usage))
         for path in sorted(found - self._exceeded):
-            LOGGER.warning("%s: %s exceeds its quota", self.node.name, printable(path))
+            LOGGER.warning("%s: the subtree %s exceeds its quota", self.node.name, printable(path))
         self._exceeded = found

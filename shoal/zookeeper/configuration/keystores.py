@@ -61,7 +61,7 @@ class KeyStore:
         except OSError as error:
             raise self.error(describe_os_error(error)) from error
         except (ValueError, TypeError, IndexError, JuteError, UnsupportedAlgorithm) as error:
-            text = f"it must be in PEM, PKCS12 or JKS format and match {self.setting}.password"
+            text = f"the file is not valid PEM, PKCS12 or JKS, or {self.setting}.password is wrong"
             raise self.error(text) from error
         return key, others if own is None else [own, *others]
 

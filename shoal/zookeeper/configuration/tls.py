@@ -96,7 +96,10 @@ def read_client_tls(values: Values) -> ClientTls:
         if client_auth == "need":
             raise ConfigurationError("ssl.clientAuth=need needs ssl.trustStore.location")
         if client_auth != "none":
-            values.warnings.append("without ssl.trustStore.location, clients need no certificate")
+            values.warnings.append(
+                "ssl.trustStore.location is not set, so the server does not request client "
+                "certificates"
+            )
         client_auth = "none"
     suites = values.words("ssl.ciphersuites")
     mode, reloads = _CLIENT_AUTH[client_auth or "need"], values.flag("client.certReload")
@@ -113,13 +116,15 @@ def _versions(values: Values, suites: tuple[str, ...]) -> frozenset[ssl.TLSVersi
     if suites and not TLS13_SUITES.issubset(suites):
         versions -= {_TLS13}  # the only way to exclude one of its suites
         if not TLS13_SUITES.isdisjoint(suites):
-            values.warnings.append("TLS 1.3 is off: ssl.ciphersuites omits a TLS 1.3 suite")
+            values.warnings.append(
+                "TLS 1.3 is disabled, because ssl.ciphersuites does not list all TLS 1.3 suites"
+            )
     if suites and TLS13_SUITES.issuperset(suites):
         versions -= {_TLS12}
     if not versions:
         raise ConfigurationError(
-            f"ssl.ciphersuites leaves no version that {key} allows; TLS 1.3 needs all of "
-            + ", ".join(sorted(TLS13_SUITES))
+            f"no TLS version satisfies both ssl.ciphersuites and {key}; "
+            "TLS 1.3 needs all of these suites: " + ", ".join(sorted(TLS13_SUITES))
         )
     return versions
 

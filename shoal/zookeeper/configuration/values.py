@@ -115,11 +115,11 @@ class Values:
             setting = find_setting(name)
             if setting is None:
                 if not key.startswith(_EXTENSIBLE):
-                    raise ConfigurationError(f"{key}: there is no such key")
+                    raise ConfigurationError(f"{key} is not a known ZooKeeper setting")
                 self.warnings.append(f"{key} is unknown and has no effect")
             elif setting.treatment is Treatment.SUPPORTED:
                 if _GRANTING.fullmatch(key):
-                    self.warnings.append(f"{key} has no effect; in zoo.cfg it is called {name}")
+                    self.warnings.append(f"{key} has no effect; in zoo.cfg, write {name} instead")
                 elif key == name or name not in given:
                     self._supported[name] = value
             elif setting.treatment is Treatment.REJECTED and value.lower() not in OFF:

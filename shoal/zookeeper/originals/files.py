@@ -93,7 +93,8 @@ def read_directories(
     newest = max([newest, *(zxid for zxid, _ in snapshots)])
     if newest > tree.zxid and logs:
         raise NotReadable(
-            f"the transaction log ends at zxid {tree.zxid:#x}, but a snapshot has {newest:#x}"
+            f"the transaction log ends at zxid {tree.zxid:#x}, but a snapshot contains the later "
+            f"zxid {newest:#x}; a log file may be missing"
         )
     tree.zxid = max(tree.zxid, newest)
     _verify(found, skip_digest=skip_digest)
@@ -114,7 +115,9 @@ def _verify(found: Recovered, *, skip_digest: bool) -> None:
         if not is_path(path) or parent_of(path) not in tree.nodes:
             raise NotReadable(f"the node {path!r} has an invalid path or no parent")
     if tree.digest is None:
-        found.report.append("digest: ZooKeeper recorded none for this state")
+        found.report.append(
+            "digest: not verified, because ZooKeeper recorded no digest for this state"
+        )
     elif tree.digest == tree.compute_digest():
         found.report.append(f"digest: {tree.digest} matches ZooKeeper's")
     elif skip_digest:
@@ -157,7 +160,7 @@ def _decompress(path: Path) -> bytes:
 def _read_snapshot(data: bytes, zxid: int) -> tuple[Tree, bool]:
     reader = Reader(data)
     if reader.int() != _SNAPSHOT_MAGIC:
-        raise NotReadable("not a snapshot")
+        raise NotReadable("the file is not a ZooKeeper snapshot")
     reader.int()  # the format's version and the database ID
     reader.long()
     sessions = reader.vector(lambda: (reader.long(), reader.int()))
@@ -172,9 +175,9 @@ def _read_snapshot(data: bytes, zxid: int) -> tuple[Tree, bool]:
         # log replay supplies that ACL.
         tree.put(path or "/", Znode(content, acls.get(acl, ()), *stat))
     if zlib.adler32(memoryview(data)[: len(data) - reader.remaining]) != reader.long():
-        raise NotReadable("wrong checksum")
+        raise NotReadable("the snapshot's checksum does not match")
     if "/" not in tree.nodes:
-        raise NotReadable("no root node")
+        raise NotReadable("the snapshot has no root node")
     reader.text()
     has_digest = not reader.is_at_end
     if has_digest and reader.long() == zxid != 0:
@@ -216,7 +219,7 @@ def _transactions(path: Path, report: list[str]) -> Iterator[tuple[Transaction, 
     data = path.read_bytes()
     end = len(data.rstrip(b"\0"))
     if end and int.from_bytes(data[:4], "big") != _LOG_MAGIC:
-        raise JuteError("not a transaction log")
+        raise JuteError("the file is not a ZooKeeper transaction log")
     at = _LOG_HEADER_SIZE
     while at < end:
         checksum = int.from_bytes(data[at : at + 8], "big")

@@ -83,9 +83,14 @@ def _warnings(tree: Tree, settings: Settings) -> Iterator[str]:
     for path, node in tree.nodes.items():
         size = len(node.data or b"")
         if size > REQUEST_SIZE_LIMIT:
-            raise NotReadable(f"{path} has {size} bytes; the limit is {REQUEST_SIZE_LIMIT}")
+            raise NotReadable(
+                f"the node {path} has {size} bytes of data; the limit is {REQUEST_SIZE_LIMIT}"
+            )
         if size > settings.packet:
-            yield f"warning: {path} has {size} bytes; raise jute.maxbuffer to write it again"
+            yield (
+                f"warning: the node {path} has {size} bytes of data; raise jute.maxbuffer if "
+                "clients must write data of this size"
+            )
         for scheme in {entry.scheme for entry in node.acl if not is_valid(entry)}:
             unsupported.setdefault(scheme, []).append(path)
         if not node.acl:

@@ -453,7 +453,9 @@ class ZookeeperReplica(FrontendReplica):
             self._begin()
             self.lists.restore(lists)
         except (ValueError, TypeError) as error:
-            raise CannotRestore(f"the snapshot is not a ZooKeeper server's: {error}") from error
+            raise CannotRestore(
+                f"the snapshot was not written by `shoal zookeeper`: {error}"
+            ) from error
         if self.version > VERSION:
             raise CannotRestore(
                 f"the snapshot has state version {self.version}, and this release supports "

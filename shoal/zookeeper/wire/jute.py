@@ -48,7 +48,7 @@ class Reader:
     def bool(self) -> Any:
         """Read a boolean."""
         if self._at >= len(self._data):
-            raise JuteError("too short")
+            raise JuteError("the data ends before a boolean field")
         self._at += 1
         return self._data[self._at - 1] != 0
 
@@ -68,7 +68,7 @@ class Reader:
         start = self._at
         end = start + size
         if end > len(self._data):
-            raise JuteError("too short")
+            raise JuteError(f"a field needs {size} bytes, but only {self.remaining} remain")
         self._at = end
         return self._data[start:end]
 
@@ -90,7 +90,9 @@ class Reader:
         """Read a vector of values, each of which must take at least one byte."""
         count = self.int()
         if count > len(self._data) - self._at:
-            raise JuteError("too short")
+            raise JuteError(
+                f"a vector declares {count} elements, but only {self.remaining} bytes remain"
+            )
         return [read() for _ in range(count)]
 
     @property

@@ -170,7 +170,7 @@ def test_options_win_over_files_and_later_files_over_earlier_ones(tmp_path: Path
         ('{"autopilot": {"max_logs": 1}}', "invalid config key autopilot.max_logs"),
         ('{"ports": {"ftp": 1}}', "invalid config key ports.ftp"),
         ('{"server": "perhaps"}', "server"),
-        ('{"watches": [{"type": "key", "key": "a"}]}', "needs either args or a handler"),
+        ('{"watches": [{"type": "key", "key": "a"}]}', "exactly one of 'args' and 'handler'"),
         ("{", "failed to parse"),
         ("[]", "failed to parse"),
         ('{"datacenter": "a b"}', "datacenter can only contain lowercase"),

@@ -405,7 +405,7 @@ def test_logins_do_not_flood_an_issuer_that_fails(consul: Server) -> None:
 
         told = [refusal(consul, "POST", "/acl/login", shown, "") for _ in range(3)]
 
-    assert told[0] == (500, "the token issuer does not respond")
+    assert told[0] == (500, "the request to the token issuer failed; see the server's log")
     assert [status for status, _ in told[1:]] == [403, 403]
     assert asked == ["/keys"]
 

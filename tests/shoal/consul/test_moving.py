@@ -48,10 +48,10 @@ def test_a_snapshot_imports_keys_acls_queries_and_nodes(restore: Callable[[Serve
 
         assert first == restore(consul)  # a second time changes nothing
         assert first.splitlines()[2:] == [
-            "Taken over: tokens: 3",
-            "Taken over: queries: 1",
-            "Taken over: nodes: 2",
-            "Taken over: keys: 3",
+            "Imported tokens: 3",
+            "Imported queries: 1",
+            "Imported nodes: 2",
+            "Imported keys: 3",
         ]
         keys = ask(consul, "GET", f"/v1/kv/?recurse&token={APP}")
         assert [(each["Key"], each["Flags"], each["Value"]) for each in keys] == [
@@ -71,7 +71,7 @@ def test_a_snapshot_imports_keys_acls_queries_and_nodes(restore: Callable[[Serve
 @pytest.mark.slow
 def test_without_access_control_the_rest_is_taken_over(restore: Callable[[Server], str]) -> None:
     with server() as consul:
-        assert restore(consul).splitlines()[0].endswith("as ACLs are disabled in this cluster")
+        assert restore(consul).splitlines()[0].endswith("because ACLs are disabled in this cluster")
         assert len(ask(consul, "GET", "/v1/kv/?keys")) == 3
 
 

@@ -168,5 +168,5 @@ def test_headers_are_read_as_the_client_wrote_them(
 
 
 def test_headers_beyond_the_limit_are_refused() -> None:
-    with pytest.raises(HeadersMalformed, match="too large"):
+    with pytest.raises(HeadersMalformed, match="headers exceed 65536 bytes"):
         HeaderReader().read(write_headers([(b"a", b"." * 70_000)]))

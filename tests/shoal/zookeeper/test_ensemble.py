@@ -128,5 +128,5 @@ def test_encryption_without_certificates_ends_the_start(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match=r"sslQuorum needs ssl\.quorum\.trustStore"):
         make_settings(keys | {"ssl.quorum.trustStore.location": ""})
     server = Server(make_settings(keys | {"ssl.quorum.keyStore.location": str(wrong)}))
-    with pytest.raises(CannotStart, match=r"wrong\.pem.*must be in PEM"):
+    with pytest.raises(CannotStart, match=r"wrong\.pem.*is not valid PEM"):
         asyncio.run(server.__aenter__())

@@ -121,10 +121,12 @@ def test_a_damaged_or_incomplete_log_is_refused(tmp_path, records, message):
 def test_a_damaged_snapshot_and_one_that_is_ahead_of_the_log_are_refused(tmp_path):
     snapshot = write_snapshot(tmp_path, 10, ("/a", b"old", 5, 12, 1))
     write_log(tmp_path, 11, record(11, -10, pack_int(4000)))
-    with pytest.raises(NotReadable, match="log ends at zxid 0xb, but a snapshot has 0xc"):
+    with pytest.raises(
+        NotReadable, match=r"log ends at zxid 0xb, .* snapshot contains the later zxid 0xc"
+    ):
         read_directories([tmp_path])
     snapshot.write_bytes(snapshot.read_bytes().replace(b"old", b"odd"))
-    with pytest.raises(NotReadable, match="wrong checksum"):
+    with pytest.raises(NotReadable, match="checksum does not match"):
         read_directories([tmp_path])
 
 

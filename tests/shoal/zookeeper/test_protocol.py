@@ -165,7 +165,7 @@ def test_the_log_gives_the_reason_for_each_closed_connection(limit, caplog):
             client.call(create("/a", bytes(2_000_000)))
         with pytest.raises(ConnectionError):
             _ = [stack.enter_context(Client(server.port)) for _ in range(4)]
-    for reason in ("later zxid", "jute.maxbuffer=1048575", f"{limit}=3"):
+    for reason in ("is behind the client", "jute.maxbuffer=1048575", f"{limit}=3"):
         assert reason in caplog.text
 
 

@@ -121,9 +121,9 @@ def test_a_protection_is_refused_only_if_it_is_asked_for() -> None:
             {"metricsProvider.className": "my.Own"},
             "metricsProvider.className: unsupported class Own",
         ),
-        ({"tickTme": "2000"}, "tickTme: there is no such key"),
+        ({"tickTme": "2000"}, "tickTme is not a known ZooKeeper setting"),
         ({"minSessionTimeout": "50000"}, "must not be longer than maxSessionTimeout"),
-        ({"dataDir": ""}, "dataDir is missing"),
+        ({"dataDir": ""}, "dataDir is not set"),
     ],
 )
 def test_a_mistake_is_named(keys: dict[str, str], message: str) -> None:
@@ -221,4 +221,4 @@ def test_a_relative_data_directory_starts_at_the_working_directory_unless_data_i
 def test_a_prefixed_key_may_restrict_but_not_grant_access() -> None:
     found = settings(zookeeper_maxCnxns="5", zookeeper_clientPort="1", zookeeper_skipACL="yes")
     assert (found.per_port, found.client[1], found.security.skips_acls) == (5, 2181, False)
-    assert found.warnings == ("zookeeper.skipACL has no effect; in zoo.cfg it is called skipACL",)
+    assert found.warnings == ("zookeeper.skipACL has no effect; in zoo.cfg, write skipACL instead",)

@@ -32,47 +32,68 @@ from shoal.consul.command.line import Command, Line, Option
 ABOUT: Final = "Manages tokens, policies, roles, auth methods and binding rules."
 
 
-_FORMAT: Final = Option("format", "pretty or json.", "format")
-_META: Final = Option("meta", "Print the hash and the indexes, too.")
+_FORMAT: Final = Option("format", "The output format: pretty or json.", "format")
+_META: Final = Option("meta", "Also print the hash and the create and modify indexes.")
 _ID: Final = Option("id", "The ID, or a unique prefix of the ID.", "id")
-_NAME: Final = Option("name", "Its name.", "name")
-_ABOUT: Final = Option("description", "Its description.", "text")
+_NAME: Final = Option("name", "The name of the policy, role or auth method.", "name")
+_ABOUT: Final = Option("description", "A human-readable description.", "text")
 _NO_MERGE: Final = Option(
     "no-merge", "Replace the whole record instead of merging the given fields."
 )
 _RULES: Final = (
     Option("from-token", "Use the rules of this legacy (pre-1.4) token.", "id"),
     Option("rules", "The rules in HCL or JSON, @FILE, or - for standard input.", "rules"),
-    Option("token-secret", "The token is identified by its secret ID."),
-    Option("valid-datacenter", "Restrict to this datacenter; may be given several times.", "name"),
+    Option("token-secret", "Treat -from-token as a secret ID instead of an accessor ID."),
+    Option(
+        "valid-datacenter",
+        "Restrict the policy to this datacenter; may be given several times.",
+        "name",
+    ),
 )
 _LINKS: Final = (
-    Option("node-identity", "Grants a node agent's permissions.", "node:datacenter"),
-    Option("policy-id", "A policy; may be given several times.", "id"),
-    Option("policy-name", "A policy by its name; may be given several times.", "name"),
-    Option("service-identity", "Grants a service's permissions.", "service[:datacenters]"),
+    Option(
+        "node-identity", "Grant the permissions that this node's agent needs.", "node:datacenter"
+    ),
+    Option("policy-id", "The ID of a policy to attach; may be given several times.", "id"),
+    Option("policy-name", "The name of a policy to attach; may be given several times.", "name"),
+    Option(
+        "service-identity",
+        "Grant the permissions that this service needs.",
+        "service[:datacenters]",
+    ),
 )
 _ROLES: Final = (
-    Option("role-id", "A role; may be given several times.", "id"),
-    Option("role-name", "A role by its name; may be given several times.", "name"),
+    Option("role-id", "The ID of a role to attach; may be given several times.", "id"),
+    Option("role-name", "The name of a role to attach; may be given several times.", "name"),
 )
 _METHOD: Final = (
     Option("config", "The configuration as JSON, @FILE, or - for standard input.", "json"),
     Option("display-name", "A human-readable name.", "name"),
-    Option("kubernetes-ca-cert", "The CA of the Kubernetes API, or @FILE.", "pem"),
+    Option(
+        "kubernetes-ca-cert", "The CA certificate of the Kubernetes API in PEM, or @FILE.", "pem"
+    ),
     Option("kubernetes-host", "The address of the Kubernetes API.", "url"),
     Option(
         "kubernetes-service-account-jwt", "The service account token for the Kubernetes API.", "jwt"
     ),
     Option("max-token-ttl", "The lifetime of the tokens that logins create.", "duration"),
     Option("token-locality", "Whether logins create local or global tokens.", "locality"),
-    Option("type", "jwt or kubernetes.", "type"),
+    Option("type", "The type of the auth method: jwt or kubernetes.", "type"),
 )
 _RULE: Final = (
-    Option("bind-name", "The name to bind to; ${...} inserts an attribute.", "name"),
+    Option(
+        "bind-name",
+        "The name of the service, node or role to bind to; ${...} inserts an attribute of the "
+        "login's identity.",
+        "name",
+    ),
     Option("bind-type", "The type to bind to: service, node or role.", "type"),
     Option("method", "The name of the auth method.", "name"),
-    Option("selector", "An expression that selects logins; all by default.", "expression"),
+    Option(
+        "selector",
+        "An expression that selects the logins to which the rule applies; all by default.",
+        "expression",
+    ),
 )
 
 
@@ -110,12 +131,15 @@ COMMANDS: Final = {
         Option("secret", "The secret ID; random by default.", "uuid"),
     ),
     "token read": _command(
-        reader("token"), "Shows a token.", _ID, Option("self", "The token that this request uses.")
+        reader("token"),
+        "Shows a token.",
+        _ID,
+        Option("self", "Show the token that authenticates this request."),
     ),
     "token update": _command(
         token_update,
-        "Changes a token. The given policies replace its policies, and so do roles and "
-        "identities; other fields are kept.",
+        "Changes a token. Any policies, roles or identities that you specify replace the token's "
+        "existing ones of that kind; other fields are kept.",
         _ID,
         _ABOUT,
         *_LINKS,
@@ -126,10 +150,19 @@ COMMANDS: Final = {
         Option(
             "merge-service-identities", "Add the named service identities to the existing ones."
         ),
-        Option("replace", "Remove policies, roles and identities even if none is named."),
+        Option(
+            "replace",
+            "Also remove the token's policies, roles or identities if you specify none of that "
+            "kind.",
+        ),
         Option("upgrade-legacy", "Remove the rules of a legacy (pre-1.4) token."),
     ),
-    "token clone": _command(token_clone, "Creates a token with the same permissions.", _ID, _ABOUT),
+    "token clone": _command(
+        token_clone,
+        "Creates a token with the same permissions as the token given by -id.",
+        _ID,
+        _ABOUT,
+    ),
     "token delete": _command(deleter("token"), "Deletes a token.", _ID),
     "token list": _command(lister("token"), "Lists the tokens."),
     "policy create": _command(
@@ -149,7 +182,7 @@ COMMANDS: Final = {
     "role read": _command(reader("role"), "Shows a role.", _ID, _NAME),
     "role update": _command(
         role_update,
-        "Changes a role; named policies and identities are added to it.",
+        "Changes a role. Any policies and identities that you specify are added to the role.",
         *(_ID, _NAME, _ABOUT, *_LINKS, _NO_MERGE),
     ),
     "role delete": _command(deleter("role"), "Deletes a role.", _ID, _NAME),
@@ -172,7 +205,10 @@ COMMANDS: Final = {
     ),
     "auth-method list": _command(lister("auth-method"), "Lists the auth methods."),
     "binding-rule create": _command(
-        rule_create, "Creates a binding rule: the permissions that a login grants.", _ABOUT, *_RULE
+        rule_create,
+        "Creates a binding rule, which determines the permissions that a login grants.",
+        _ABOUT,
+        *_RULE,
     ),
     "binding-rule read": _command(reader("binding-rule"), "Shows a binding rule.", _ID),
     "binding-rule update": _command(

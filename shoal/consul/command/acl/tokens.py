@@ -67,7 +67,10 @@ def token_clone(line: Line) -> int:
 def set_agent_token(line: Line) -> int:
     """Set one of an agent's own tokens."""
     if len(line.rest) != 2:
-        raise CommandError("This command requires the type and the token", shows_usage=True)
+        raise CommandError(
+            "This command requires two arguments: the token type and the token's secret ID",
+            shows_usage=True,
+        )
     kind, secret = line.rest
     name = "agent_master" if kind == "master" else kind
     line.client.put(f"/v1/agent/token/{name}", {"Token": secret})

@@ -16,7 +16,7 @@ export class Refused extends Error {
 }
 
 /** Shown without a token if the agent denies access by default. */
-export const HIDDEN = "Without a token, this page shows only what everybody may see.";
+export const HIDDEN = "Without a token, this page shows only the data that the anonymous token may read.";
 
 /** Return the answer to a request: its value, and the index to wait from. */
 export async function ask(path, { method = "GET", body, signal, index, options = {} } = {}) {

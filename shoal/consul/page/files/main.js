@@ -30,8 +30,8 @@ function complain(error) {
 
 function explain(error) {
   if (error === HIDDEN) return HIDDEN;
-  if (error.status === 403) return `Not allowed: ${error.message}. A token may help.`;
-  return error.status ? `The agent refuses: ${error.message}` : "The agent does not answer; trying again.";
+  if (error.status === 403) return `${error.message}. Enter an ACL token that has the required permission.`;
+  return error.status ? `The agent returned an error: ${error.message}` : "The agent is not responding; retrying.";
 }
 
 /** Show the view that the address names. */

@@ -64,7 +64,7 @@ function value({ signal, complain }, key) {
       const body = method === "PUT" ? text.value : undefined;
       const { value: ok } = await ask(keyPath(key), { method, body, options: { ...options, cas } });
       if (!ok) {
-        status.textContent = "The key was changed meanwhile. Load it again to see the new value.";
+        status.textContent = "The key has changed since you loaded it. Reload the key to see the new value.";
         return;
       }
       complain(null);

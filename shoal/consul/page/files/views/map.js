@@ -7,13 +7,13 @@ const [WIDTH, HEIGHT, EDGE] = [900, 480, 70];
 export function map({ live }) {
   const draw = (found) => {
     const nodes = (found ?? []).filter((node) => node.Coord?.Vec);
-    if (nodes.length < 2) return element("p", {}, "Fewer than two nodes have a coordinate yet. They send one within half a minute.");
+    if (nodes.length < 2) return element("p", {}, "Fewer than two nodes have network coordinates so far. A node reports its coordinate within half a minute.");
     const times = nodes.map((one) => nodes.map((other) => (one === other ? 0 : distance(one.Coord, other.Coord))));
     return [drawing(nodes, place(times)), element("h2", {}, "Round trips"), nearest(nodes, times)];
   };
   return [
     element("h1", {}, "Map"),
-    element("p", { class: "soft" }, "Estimated from the coordinates that nodes calculate from the times of their messages."),
+    element("p", { class: "soft" }, "Estimated from network coordinates, which the nodes calculate from round-trip times."),
     live("coordinate/nodes", {}, draw),
   ];
 }
