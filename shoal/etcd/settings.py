@@ -152,7 +152,7 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
 
     Args:
         given: String values by flag name; other flags have their defaults.
-        profile: The timing of gossip.
+        profile: The gossip timing profile, which sets probe intervals and timeouts.
 
     Raises:
         ConfigurationError: A setting is invalid, or settings contradict each other.

@@ -1,4 +1,4 @@
-"""The command line of a server."""
+"""Command-line parsing for `shoal zookeeper` and `shoal zookeeper import`."""
 
 from __future__ import annotations
 

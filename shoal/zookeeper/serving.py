@@ -26,11 +26,11 @@ LOGGER = logging.getLogger("shoal.zookeeper")
 
 
 class Server(FrontendServer):
-    """One ZooKeeper server, for `async with`.
+    """One ZooKeeper-compatible server, used as an async context manager.
 
     Args:
         settings: The server's settings.
-        faults: Faults between the server and its clients, for tests.
+        faults: Faults to inject between the server and its clients, for tests.
         profile: The timing of gossip.
 
     Attributes:

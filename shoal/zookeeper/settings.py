@@ -124,7 +124,7 @@ class Settings:
         words: The allowed four-letter commands.
         number: The server's number, from `myid`.
         members: All servers by number; empty for a standalone server.
-        listens_everywhere: `quorumListenOnAllIPs`.
+        listens_everywhere: Whether to listen for peers on all addresses (`quorumListenOnAllIPs`).
         quorum_tls: The TLS settings between servers, or None.
         security: The settings for authentication and authorization.
         snapshot_count: `snapCount`, or 0 for the default.

@@ -26,7 +26,7 @@ TOKENS_MAX: Final = 4096
 
 @cache
 def of_agent_master(node: str) -> Access:
-    """Return the permissions of the agent master token, which is valid even without a server."""
+    """Return the permissions of the agent master token, which works while no server responds."""
     rules = Rule("agent", node, WRITE), Rule("node", "", READ, prefix=True)
     return rights.TokenAccess(
         Authorizer([Policy("master", rules)], allow=False), lists_need_right=False

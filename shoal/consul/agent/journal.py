@@ -1,4 +1,4 @@
-"""The process log, which `consul monitor` also streams."""
+"""The agent's log output, which `consul monitor` also streams."""
 
 from __future__ import annotations
 

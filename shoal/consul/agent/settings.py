@@ -19,7 +19,7 @@ class Settings:
     """The settings of one agent; see `keys` for their names in files and their flags.
 
     Attributes:
-        node_name: Unique in the datacenter.
+        node_name: The node's name, which must be unique in the datacenter.
         datacenter: The name of the agent's datacenter.
         primary_datacenter: The authoritative datacenter for ACLs; "" for the local one.
         server: Whether the agent is a server, which holds a replica of the state.
@@ -45,12 +45,12 @@ class Settings:
         join: Addresses of agents to join at the start.
         retry_join: Addresses of agents to join, retried until the join succeeds.
         retry_interval: Seconds between two attempts to join.
-        retry_max: The maximum number of join attempts; 0 for any number.
+        retry_max: The maximum number of join attempts; 0 for no limit.
         join_wan: Addresses of servers of other datacenters to join at the start.
         retry_join_wan: Addresses of WAN servers to join, retried until the join succeeds.
         encrypt: The gossip encryption key, in base64.
         disable_keyring_file: Whether to keep keyring changes in memory only.
-        node_id: The node's id; "" to generate one.
+        node_id: The node's ID; "" to generate one.
         node_meta: The node's metadata in the catalog.
         tagged_addresses: The node's other addresses in the catalog: "lan", "wan", ...
         pid_file: A file for the agent's process ID.
@@ -61,10 +61,10 @@ class Settings:
         log_rotate_max_files: How many old log files to keep; 0 for all, -1 for none.
         leave_on_terminate: Whether to leave the cluster on SIGTERM; by default, clients do.
         skip_leave_on_interrupt: Whether to skip leaving on SIGINT; by default, servers skip it.
-        raft_multiplier: The factor for Raft's timeouts.
+        raft_multiplier: The factor that scales Raft's timeouts; see `options.consensus`.
         rpc_hold_timeout: Seconds that a request waits for a leader.
         leave_drain_time: Seconds for which a leaving server still responds.
-        http_max_conns_per_client: The maximum connections from one address; 0 for any number.
+        http_max_conns_per_client: The maximum connections from one address; 0 for no limit.
         kv_max_value_size: The maximum size of a value in bytes; at most `REQUEST_BYTES_MAX`.
         txn_max_req_len: The maximum bytes of a transaction request; see `request_size_max`.
         enable_script_checks: Whether script checks may be registered over HTTP.
@@ -77,9 +77,9 @@ class Settings:
         session_ttl_min: The minimum TTL of a session, in seconds.
         domain: The DNS domain of Consul's names.
         alt_domain: An alternative DNS domain.
-        recursors: DNS servers for all other names.
-        dns_config: As in Consul's files.
-        autopilot: The initial autopilot settings, as in Consul's files.
+        recursors: Upstream DNS servers for names outside Consul's domain.
+        dns_config: The `dns_config` object of a configuration file; see `rules.dns_config`.
+        autopilot: The initial autopilot settings, which are stored but have no effect.
         acl_enabled: Whether ACLs are enabled.
         acl_default_policy: The policy if no rule matches: "allow" or "deny".
         acl_key_list_policy: Whether listing keys needs the `list` permission.
@@ -93,22 +93,22 @@ class Settings:
             "extend-cache" to keep using cached permissions.
         translate_wan_addrs: Whether responses about other datacenters use WAN addresses.
         ui: Whether to serve the web UI.
-        ca_file: The CA that verifies other parties' certificates.
+        ca_file: The CA certificate file for verifying the certificates of peers and clients.
         ca_path: A directory of additional CA certificates.
         cert_file: The agent's certificate.
         key_file: The private key of the agent's certificate.
         verify_incoming: Whether clients of HTTPS and of the server port need a certificate.
         verify_incoming_https: Whether clients of HTTPS need a certificate.
         verify_incoming_rpc: Whether clients of the server port need a certificate.
-        verify_outgoing: Whether servers need a certificate.
+        verify_outgoing: Whether this agent requires TLS and a valid certificate from servers.
         verify_server_hostname: Whether a server's certificate must have a server's name.
         tls_min_version: The lowest version of TLS: "tls10", "tls11", "tls12" or "tls13".
         tls_cipher_suites: The allowed cipher suites of TLS 1.2 and below; () for the default.
         services: The services of configuration files, to register at the start.
         checks: The checks of configuration files.
-        prometheus_retention_time: As in Consul, 0 disables the Prometheus format.
+        prometheus_retention_time: If 0, metrics are not served in the Prometheus format.
         watches: The watches of configuration files, with the commands to run.
-        without_effect: The names of given settings that have no effect here.
+        without_effect: The names of the configured settings that have no effect in Shoal.
     """
 
     node_name: str = field(factory=socket.gethostname)

@@ -1,4 +1,4 @@
-"""`shoal consul catalog`."""
+"""`shoal consul catalog`: lists datacenters, nodes and services."""
 
 from __future__ import annotations
 

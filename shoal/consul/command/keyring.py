@@ -1,4 +1,4 @@
-"""`shoal consul keyring`."""
+"""`shoal consul keyring`: manages the gossip encryption keys."""
 
 from __future__ import annotations
 

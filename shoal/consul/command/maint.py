@@ -1,4 +1,4 @@
-"""`shoal consul maint`."""
+"""`shoal consul maint`: controls maintenance mode for a node or service."""
 
 from __future__ import annotations
 

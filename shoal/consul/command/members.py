@@ -1,4 +1,4 @@
-"""`shoal consul members`."""
+"""`shoal consul members`: lists the members of a cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal consul services`."""
+"""`shoal consul services`: registers and deregisters services at an agent."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal consul snapshot`."""
+"""`shoal consul snapshot`: saves, inspects and restores snapshots of the servers' state."""
 
 from __future__ import annotations
 

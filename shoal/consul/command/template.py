@@ -1,4 +1,4 @@
-"""`shoal consul template`."""
+"""`shoal consul template`: renders files from services and keys."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Parses DNS names into lookups of nodes, services, prepared queries and addresses.
 
 NODE.node[.DC]              the name of a node may contain dots
-[TAG.]NAME.service[.DC]     so may a tag
+[TAG.]NAME.service[.DC]     a tag may also contain dots
 _NAME._TAG.service[.DC]     RFC 2782; the tag `tcp` means any
 QUERY.query[.DC]
 HEX.addr[.DC]

@@ -262,7 +262,7 @@ def holdings(state: Reader, name: str) -> Found:
 
 
 def nothing(state: Reader) -> Found:  # noqa: ARG001 (for features without records)
-    """Return an empty list."""
+    """Return an empty list, for the endpoints of features that Shoal lacks."""
     return Found([], 0)
 
 

@@ -433,7 +433,7 @@ def split_found(data: bytes) -> tuple[bytes, int]:
 
 
 def _whole(value: object) -> object:
-    """Evaluate the lazy parts of a read's result."""
+    """Convert a lazy part of a read's result to a value that msgpack can encode."""
     if isinstance(value, SnapshotWriter):
         return b"".join(value)
     if isinstance(value, Shown):

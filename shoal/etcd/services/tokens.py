@@ -26,7 +26,7 @@ _TOKENS_MAX: Final = 10_000
 
 
 class Tokens:
-    """Issues and verifies tokens.
+    """Issues and verifies authentication tokens.
 
     Args:
         users: Returns the current users.

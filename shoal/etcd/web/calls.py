@@ -242,8 +242,8 @@ class Telemetry:
     Attributes:
         started: The number of started calls, by path.
         handled: The number of completed calls, by path and status code.
-        received: Bytes from clients.
-        sent: Bytes to clients.
+        received: The number of bytes received from clients.
+        sent: The number of bytes sent to clients.
     """
 
     def __init__(self) -> None:
@@ -276,7 +276,7 @@ class Calls:
 
     Args:
         methods: All methods by their paths.
-        certificate_name: As in `Caller`.
+        certificate_name: The common name in the client's certificate; "" without a certificate.
         telemetry: Counts calls.
         message_max: Maximum size of a client's message in bytes.
     """

@@ -1,4 +1,4 @@
-"""The client port.
+"""The client port of a ZooKeeper-compatible server.
 
 `connection` handles one client's requests, using `authentication` and the `audit` log. `sessions`
 tracks all clients. The four-letter commands (`words`) and the admin server (`pages`) report the

@@ -1,4 +1,4 @@
-"""The parts of `shoal.zookeeper.settings`.
+"""The modules with which `shoal.zookeeper.settings` reads a server's configuration.
 
 `table` lists every setting, `values` reads the settings from `zoo.cfg`, `keystores` reads key
 stores and trust stores, and `tls` builds TLS contexts from those stores.

@@ -110,7 +110,7 @@ class _Writer:
 
 
 def encode_request(kind: int, *fields: object) -> bytes:
-    """Return a request for the log."""
+    """Encode a request as the payload of a log entry."""
     return REQUEST + bytes(msgpack.packb((kind, *fields)))
 
 
@@ -135,7 +135,7 @@ class ZookeeperReplica(FrontendReplica):
         passwords: The password of each open session.
         attached: A callback that receives a session ID and a server's name after the session has
             moved to that server.
-        ended: Called with a session that has ended or has lost its watches.
+        ended: Called with the ID of a session that has ended or has lost its watches.
         identities_of: Returns the identities of a session that is connected to this server.
     """
 

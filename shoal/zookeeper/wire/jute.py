@@ -1,4 +1,4 @@
-"""The types of ZooKeeper's protocol, as bytes.
+"""Encodes and decodes Jute, the serialisation format of ZooKeeper's protocol.
 
 Source: ZooKeeper BinaryInputArchive.java, BinaryOutputArchive.java.
 """
