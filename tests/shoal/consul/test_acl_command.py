@@ -67,7 +67,7 @@ def acl(
         (["-replace"], [], []),
     ],
 )
-def test_an_update_of_a_token_changes_what_it_names(
+def test_a_token_update_changes_only_the_given_fields(
     acl: Acl, options: list[str], policies: list[str], services: list[str]
 ) -> None:
     made = acl("token", "create", "-policy-name=writer", "-service-identity=web")
@@ -100,7 +100,7 @@ def test_an_update_of_a_role_adds_to_it(
     assert acl.shell("acl", "role", "delete", f"-id={role}")[0] == 0
 
 
-def test_an_id_may_be_shortened_as_long_as_it_is_the_only_one(acl: Acl) -> None:
+def test_a_unique_id_prefix_is_accepted(acl: Acl) -> None:
     policy = next(each["ID"] for each in acl("policy", "list") if each["Name"] == "reader")
     token = acl("token", "create", f"-policy-id={policy[:8]}")
 

@@ -181,7 +181,7 @@ def test_a_reload_gives_watches_the_new_token(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_watch_may_send_what_has_changed(tmp_path: Path) -> None:
+def test_a_watch_sends_changes_to_its_http_handler(tmp_path: Path) -> None:
     request = {"header": {"X-Api": ["k"]}, "method": "PUT", "timeout": "30s"}
     heard: asyncio.Queue[bytes] = asyncio.Queue()
 
@@ -259,7 +259,7 @@ async def services_are_never_seen(agent: ServingAgent) -> None:
 
 
 @pytest.mark.slow
-def test_what_was_registered_by_http_is_there_after_a_restart(tmp_path: Path) -> None:
+def test_http_registrations_survive_a_restart(tmp_path: Path) -> None:
     async def before(agent: ServingAgent) -> None:
         register(agent, Name="kept", Check={"TTL": 600_000_000_000})
         register(agent, Name="short", Check={"TTL": 1_000_000})
@@ -278,7 +278,7 @@ def test_what_was_registered_by_http_is_there_after_a_restart(tmp_path: Path) ->
     with_agent(configured(tmp_path), after)
 
 
-def test_a_result_that_comes_while_the_earlier_one_is_written_is_written_as_well(
+def test_a_check_result_that_arrives_during_a_write_is_also_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def then(agent: ServingAgent) -> None:
@@ -492,7 +492,7 @@ def test_an_agents_reported_configuration_has_no_secrets(tmp_path: Path) -> None
     with_agent(configured(tmp_path, service=service, check=check, watches=[watch]), then)
 
 
-def test_the_log_is_as_loud_as_before_when_its_last_follower_has_gone() -> None:
+def test_the_log_level_is_restored_after_the_last_monitor_disconnects() -> None:
     async def test() -> None:
         journal.set_level("info")
         first, second = journal.follow(logging.DEBUG), journal.follow(logging.DEBUG)
@@ -547,7 +547,7 @@ def test_obsolete_data_is_cleaned_up(tmp_path: Path, monkeypatch: pytest.MonkeyP
     with_agent(configured(tmp_path), then)
 
 
-def test_names_and_connections_follow_files_that_are_read_again(tmp_path: Path) -> None:
+def test_a_reload_applies_dns_settings_and_the_connection_limit(tmp_path: Path) -> None:
     async def then(agent: ServingAgent) -> None:
         async def ttl() -> int:
             question = dns.message.make_query("n1.node.consul", "A")

@@ -52,13 +52,13 @@ def ask(consul: Server) -> Client:
     return Client(consul)
 
 
-def test_options_of_reads_are_looked_at_in_writes_of_keys_as_well(ask: Client) -> None:
+def test_read_options_are_also_validated_in_key_writes(ask: Client) -> None:
     assert ask("PUT", "/v1/kv/a?wait=5", "v") == (400, "Invalid wait time")
     assert ask("DELETE", "/v1/kv/a?index=x") == (400, "Invalid index")
     assert ask("GET", "/v1/kv/?index=x") == (400, "Invalid index")
 
 
-def test_half_a_character_is_replaced_as_go_does(ask: Client) -> None:
+def test_an_unpaired_surrogate_is_replaced_as_in_go(ask: Client) -> None:
     half = json.loads('"\\ud800"')
     assert ask("PUT", "/v1/agent/service/register", {"Name": "web", "Tags": [half, "😀"]})[0] == 200
     assert ask("GET", "/v1/catalog/services")[1]["web"] == ["\ufffd", "😀"]
@@ -69,7 +69,7 @@ def test_half_a_character_is_replaced_as_go_does(ask: Client) -> None:
     ask("PUT", "/v1/agent/service/deregister/web")
 
 
-def test_a_check_may_have_no_more_of_a_service_than_its_name(ask: Client) -> None:
+def test_a_check_may_have_a_service_name_without_a_service_id(ask: Client) -> None:
     def register(**check: str) -> None:
         ask("PUT", "/v1/catalog/register", NODE | {"Check": {"Name": "c"} | check})
 
@@ -104,7 +104,7 @@ def test_the_kind_of_a_service_is_reported(ask: Client) -> None:
     ask("PUT", "/v1/catalog/deregister", NODE)
 
 
-def test_a_node_that_there_is_not_has_no_page(ask: Client) -> None:
+def test_the_ui_endpoint_returns_404_for_an_unknown_node(ask: Client) -> None:
     assert ask("GET", "/v1/internal/ui/node/none") == (404, "")
     assert ask("GET", "/v1/internal/ui/node/") == (400, "Missing node name")
 
@@ -124,7 +124,7 @@ def test_a_key_is_not_released_with_an_invalid_session(ask: Client) -> None:
     ],
     ids=str,
 )
-def test_an_empty_list_of_checks_leaves_a_session_without(
+def test_an_empty_check_list_creates_a_session_without_checks(
     ask: Client, given: Any, checks: list[str]
 ) -> None:
     _, made = ask("PUT", "/v1/session/create", given)
@@ -213,7 +213,7 @@ def test_a_transaction_knows_services_and_checks_by_their_names(ask: Client) -> 
         ("Service.TaggedAddresses.lan.Port == 0", []),
     ],
 )
-def test_a_field_that_answers_leave_out_is_empty_for_a_filter(
+def test_a_filter_treats_an_omitted_field_as_empty(
     ask: Client, expression: str, names: list[str]
 ) -> None:
     ask("PUT", "/v1/catalog/register", NODE | {"Service": {"Service": "plain"}})
@@ -240,7 +240,7 @@ def test_an_unterminated_template_is_rejected(ask: Client) -> None:
     assert (status, "Bad format '${name.full' in Service.Service" in told) == (500, True)
 
 
-def test_a_query_that_is_replaced_by_its_like_has_another_index(ask: Client) -> None:
+def test_an_identical_update_advances_the_modify_index_of_a_query(ask: Client) -> None:
     query = {"Name": "again", "Service": {"Service": "w"}}
     _, made = ask("POST", "/v1/query", query)
     path = f"/v1/query/{made['ID']}"
@@ -266,7 +266,7 @@ def test_an_empty_prepared_query_answer_includes_the_soa_record(
     assert answer.authority[0].to_text().startswith("consul. 0 IN SOA ns.consul.")
 
 
-def test_coordinates_are_listed_by_name_whatever_is_near(ask: Client) -> None:
+def test_coordinates_are_sorted_by_name_regardless_of_near(ask: Client) -> None:
     for node, place in (("far-1", 3.0), ("far-2", 2.0), ("far-3", 1.0)):
         coordinate = {"Vec": [place] * 8, "Error": 1.5, "Adjustment": 0, "Height": 1e-5}
         ask("PUT", "/v1/catalog/register", {"Node": node, "Address": "10.0.0.3"})
@@ -301,7 +301,7 @@ def test_a_blocking_query_returns_when_an_older_state_is_restored(
     ("path", "status"),
     [("/v1/kv/a?ns=x", 400), ("/v1/catalog/services?ns=x", 400), ("/v1/catalog/nodes?ns=x", 200)],
 )
-def test_one_namespace_is_not_taken_for_another(ask: Client, path: str, status: int) -> None:
+def test_a_namespace_in_a_request_is_not_ignored(ask: Client, path: str, status: int) -> None:
     assert ask("GET", path)[0] == status
 
 

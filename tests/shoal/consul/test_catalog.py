@@ -41,7 +41,7 @@ def begin(state: State, *arguments: int, node: str = "n1", **more: Any) -> str:
     return SESSION
 
 
-def test_a_service_moves_its_own_index_only() -> None:
+def test_a_service_change_advances_only_that_services_index() -> None:
     state = State()
     register(state, "n1", **web())
     register(state, "n2", Service={"Service": "db"})
@@ -72,7 +72,7 @@ def test_removing_a_service_wakes_its_blocking_queries() -> None:
     assert (found.value, found.index) == ([], state.index)
 
 
-def test_a_check_of_a_service_that_is_not_there_changes_nothing() -> None:
+def test_a_check_for_an_unknown_service_changes_nothing() -> None:
     state = State()
     with pytest.raises(ConsulError, match="Missing service registration"):
         register(state, "n1", Check={"Name": "c", "ServiceID": "ghost"})
@@ -83,7 +83,7 @@ def test_a_check_of_a_service_that_is_not_there_changes_nothing() -> None:
 @pytest.mark.parametrize(
     "service", [{"Service": "x" * 70_000}, {"Service": "web", "Meta": {"k": "x" * 600_000}}]
 )
-def test_what_there_is_no_room_for_is_refused(service: dict[str, Any]) -> None:
+def test_an_oversized_registration_is_rejected(service: dict[str, Any]) -> None:
     state = State()
 
     with pytest.raises(ConsulError, match=r"raft apply failed: .* the limit is"):
@@ -91,7 +91,7 @@ def test_what_there_is_no_room_for_is_refused(service: dict[str, Any]) -> None:
     assert state.read(catalog.nodes, {}, "").value == []
 
 
-def test_tags_and_meta_narrow_what_is_found() -> None:
+def test_tags_and_metadata_filter_the_results() -> None:
     state = State()
     register(state, "n1", NodeMeta={"rack": "1"}, Service={"Service": "web", "Tags": ["A", "b"]})
     register(state, "n2", NodeMeta={"rack": "2"}, Service={"Service": "web", "Tags": ["a"]})
@@ -130,7 +130,7 @@ def test_a_replaced_host_rejoins_under_another_name() -> None:
     assert state.read(catalog.services, {}).value == {"web": []}
 
 
-def test_a_session_ends_with_its_node_however_that_is_spelt() -> None:
+def test_a_session_ends_with_its_node_regardless_of_the_names_case() -> None:
     state = State()
     register(state, "Node1")
     begin(state, node="node1")
@@ -171,7 +171,7 @@ def test_a_session_may_delete_what_it_holds() -> None:
     assert state.read(keys.get, "lock").value is None
 
 
-def test_a_plain_write_on_a_locked_key_forgets_how_often_it_was_locked() -> None:
+def test_a_plain_write_to_a_locked_key_resets_its_lock_index() -> None:
     state = State()
     register(state, "n1")
     begin(state)
@@ -201,7 +201,7 @@ def test_gossip_status_is_recorded_as_a_node_check() -> None:
     assert state.read(catalog.nodes, {}, "").value == []
 
 
-def test_a_sessions_time_is_as_short_as_the_configuration_allows() -> None:
+def test_the_minimum_session_ttl_is_configurable() -> None:
     state = State()
     register(state, "n1")
 

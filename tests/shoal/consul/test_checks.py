@@ -86,7 +86,7 @@ def test_the_first_result_applies_immediately_and_later_changes_need_a_streak() 
     assert counted == [True, False, True, False, False, False, False]
 
 
-def test_of_a_long_output_the_end_is_kept() -> None:
+def test_only_the_end_of_a_long_output_is_kept() -> None:
     tail = Tail(4)
     for piece in (b"abc", b"def", b"g"):
         tail.add(piece)
@@ -134,7 +134,7 @@ def run(test: Awaitable[None]) -> None:
         ("500 Oh", "critical"),
     ],
 )
-def test_the_status_of_http_is_the_state(status: str, state: str) -> None:
+def test_the_http_status_code_determines_the_check_status(status: str, state: str) -> None:
     run(_http(status, state))
 
 
@@ -167,7 +167,7 @@ def test_an_http_check_request_matches_its_definition() -> None:
         ("?a", "/?a"),
     ],
 )
-def test_a_url_is_asked_for_as_it_is_meant(path: str, sent: str) -> None:
+def test_an_http_check_sends_the_path_and_credentials_of_its_url(path: str, sent: str) -> None:
     heard = []
 
     def respond(line: str, rest: bytes) -> bytes:
@@ -185,7 +185,7 @@ def test_a_url_is_asked_for_as_it_is_meant(path: str, sent: str) -> None:
     run(test())
 
 
-def test_a_request_is_sent_on_and_packed_answers_are_read_in_bounds() -> None:
+def test_redirects_are_followed_and_compressed_responses_are_bounded() -> None:
     packed = gzip.compress(b"x" * 5_000_000 + b"end")
 
     def respond(line: str, _: bytes) -> bytes:
@@ -324,7 +324,7 @@ def test_a_stopped_grpc_check_does_not_wait_for_its_response() -> None:
 @pytest.mark.parametrize(
     ("code", "state"), [(0, "passing"), (1, "warning"), (2, "critical"), (99, "critical")]
 )
-def test_the_exit_code_of_a_program_is_the_state(code: int, state: str) -> None:
+def test_the_exit_code_determines_the_check_status(code: int, state: str) -> None:
     async def test() -> None:
         result = await script.run({"ScriptArgs": ["sh", "-c", f"echo a; echo b >&2; exit {code}"]})
         assert result == Result(state, "a\nb\n")
@@ -345,7 +345,7 @@ def test_a_program_that_takes_too_long_is_killed_with_its_children(tmp_path: Pat
     assert not child.exists() or child.read_text().split()[2] == "Z"
 
 
-def test_a_program_that_there_is_not_is_critical() -> None:
+def test_a_missing_program_makes_the_check_critical() -> None:
     async def test() -> None:
         result = await script.run({"ScriptArgs": ["/no/such/program"]})
         told = "fork/exec /no/such/program: no such file or directory"
@@ -474,7 +474,9 @@ def test_a_check_keeps_running_while_the_disk_is_full(
     run(asyncio.wait_for(test(), 60))
 
 
-def test_a_script_that_came_by_http_runs_again_only_while_that_is_allowed(tmp_path: Path) -> None:
+def test_a_script_check_registered_over_http_is_restored_only_if_scripts_are_enabled(
+    tmp_path: Path,
+) -> None:
     def agent() -> LocalState:
         return LocalState("n", lambda: None)
 

@@ -119,7 +119,7 @@ def test_a_failed_conditional_write_exits_with_code_one(shell: Shell) -> None:
     )
 
 
-def test_a_condition_on_many_keys_deletes_none(shell: Shell) -> None:
+def test_a_recursive_delete_with_cas_deletes_nothing(shell: Shell) -> None:
     shell("kv", "put", "many/a", "1")
 
     assert shell("kv", "delete", "-recurse", "-cas", "-modify-index=1", "many/")[0] == 1
@@ -334,7 +334,9 @@ def names(figures: str) -> list[str]:
         ("unix://{2}", b"GET /v1/status/leader|"),
     ],
 )
-def test_an_address_means_what_it_says(tmp_path: Path, address: str, asked: bytes) -> None:
+def test_the_http_address_determines_the_socket_path_prefix_and_credentials(
+    tmp_path: Path, address: str, asked: bytes
+) -> None:
     def answer() -> bytes:
         client, _ = listener.accept()
         with client:
@@ -360,7 +362,7 @@ def test_an_address_means_what_it_says(tmp_path: Path, address: str, asked: byte
         assert heard.result() == asked
 
 
-def test_an_agent_that_is_not_there_is_named(shell: Shell) -> None:
+def test_the_error_names_an_unreachable_agent(shell: Shell) -> None:
     code, _, told = shell("members", "-http-addr=127.0.0.1:1")
 
     assert code == 1

@@ -39,7 +39,7 @@ def test_hcl_and_json_give_the_same_settings(tmp_path: Path) -> None:
     assert expected.services[0]["Name"] == "a"
 
 
-def test_names_may_stand_in_quotes_in_blocks(tmp_path: Path) -> None:
+def test_names_in_blocks_may_be_quoted(tmp_path: Path) -> None:
     text = """
         node_meta { "rack" = "a = \\"1\\"" }  # "b" = 2
         http_config { response_headers { "X-Own" = "yes" Other = "no" } }
@@ -62,7 +62,9 @@ def test_names_may_stand_in_quotes_in_blocks(tmp_path: Path) -> None:
         ("a.hcl", 'service { name = "web" } service { port = 80 name = "web" }'),
     ],
 )
-def test_people_write_the_same_in_many_ways(tmp_path: Path, name: str, text: str) -> None:
+def test_equivalent_configuration_syntaxes_give_the_same_service(
+    tmp_path: Path, name: str, text: str
+) -> None:
     file = tmp_path / name
     file.write_text(text)
     flags = ["-config-format=hcl"] if name == "consul.conf" else []
@@ -72,21 +74,21 @@ def test_people_write_the_same_in_many_ways(tmp_path: Path, name: str, text: str
     assert settings.services[-1] == {"Name": "web", "Port": 80}
 
 
-def test_what_shells_read_in_a_check_is_kept(tmp_path: Path) -> None:
+def test_shell_syntax_in_a_script_check_is_preserved(tmp_path: Path) -> None:
     script = "test $(curl -w '%{http_code}' localhost:${PORT:-80}) = 200"
     text = f'check {{ name = "a" args = ["sh", "-c", "{script}"] interval = "9s" }}'
 
     assert read(tmp_path, ("a.hcl", text)).checks[0]["ScriptArgs"][2] == script
 
 
-def test_a_second_check_does_not_replace_the_first_unseen(tmp_path: Path) -> None:
+def test_a_second_check_does_not_silently_replace_the_first(tmp_path: Path) -> None:
     text = 'service { name = "a" check { ttl = "5s" } check { ttl = "6s" } }'
 
     with pytest.raises(ConfigurationError, match=r"service.check is defined 2 times: use checks"):
         read(tmp_path, ("a.hcl", text))
 
 
-def test_a_check_within_a_service_may_say_whose_it_is(tmp_path: Path) -> None:
+def test_a_nested_check_may_specify_its_service(tmp_path: Path) -> None:
     text = 'service { name = "a" check { service_id = "a" token = "t" ttl = "9s" } }'
 
     check = read(tmp_path, ("a.hcl", text)).services[0]["Check"]
@@ -121,7 +123,7 @@ def test_legacy_acl_settings_are_supported(tmp_path: Path) -> None:
         ("a.hcl", '# for\nnode_name = "n"\nservice {\n  name = "Zürich"\n}\n'),
     ],
 )
-def test_a_file_is_read_whatever_program_saved_it(
+def test_a_file_is_read_in_any_supported_encoding(
     tmp_path: Path, name: str, text: str, encoding: str
 ) -> None:
     file = tmp_path / name
@@ -268,7 +270,7 @@ def test_a_security_setting_is_rejected_unless_its_protection_is_provided(
     assert settings.without_effect == (promise, group)
 
 
-def test_settings_that_change_nothing_are_named(tmp_path: Path) -> None:
+def test_settings_without_effect_are_reported(tmp_path: Path) -> None:
     text = '{"connect": {"enabled": true}, "ports": {"grpc": 1, "http": 2}, "auto_config": {}}'
 
     unused = ("connect", "ports.grpc", "auto_config")

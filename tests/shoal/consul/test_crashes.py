@@ -256,7 +256,7 @@ class LockClient:
         return gone
 
 
-def test_a_lock_has_one_holder_and_moves_on_when_that_one_is_killed(directory: Path) -> None:
+def test_a_lock_has_one_holder_and_is_reacquired_when_the_holder_is_killed(directory: Path) -> None:
     with Trio(directory, session_ttl_min=f"{TTL}s") as trio, ExitStack() as stack:
         trio.leader()
         first, second = LockClient(trio.ports[0], "a"), LockClient(trio.ports[1], "b")

@@ -126,7 +126,7 @@ def test_a_server_does_not_relay_malformed_requests(
 
 
 @pytest.mark.slow
-def test_an_answer_of_any_size_gets_through(pair: tuple[Server, Server], client: Server) -> None:
+def test_a_response_of_any_size_is_relayed(pair: tuple[Server, Server], client: Server) -> None:
     _, west = pair
     for number in range(12):  # more than a frame between agents has
         ask(west, "PUT", f"/v1/kv/large{number}", "x" * 500_000)

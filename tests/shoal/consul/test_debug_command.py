@@ -50,7 +50,7 @@ def test_a_debug_archive_contains_the_agents_reports(
         ("-output=.", "exists already"),
     ],
 )
-def test_a_mistake_is_named_before_anything_is_captured(
+def test_an_invalid_option_is_reported_before_the_capture_starts(
     address: str, capsys: pytest.CaptureFixture[str], option: str, told: str
 ) -> None:
     assert run(["debug", f"-http-addr={address}", option]) == 1

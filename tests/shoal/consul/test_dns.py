@@ -72,7 +72,7 @@ def test_a_dns_name_is_parsed_into_its_target(name: str, target: Target) -> None
 
 
 @pytest.mark.parametrize(("name", "datacenter"), [("_web._tcp.", ""), ("_web._tcp.dc2.", "dc2")])
-def test_a_service_record_needs_no_word_for_service(name: str, datacenter: str) -> None:
+def test_an_srv_name_needs_no_service_label(name: str, datacenter: str) -> None:
     found = read_name(f"{name}consul.", ["consul."], is_srv=True)
 
     assert found == Target(Kind.SERVICE, "web", "", datacenter)
@@ -81,7 +81,7 @@ def test_a_service_record_needs_no_word_for_service(name: str, datacenter: str) 
 # --- answers
 
 
-def test_a_node_is_described_besides_its_address() -> None:
+def test_node_metadata_is_returned_as_additional_records() -> None:
     node = {"Address": "10.0.0.1", "Meta": {"os": "linux", "rfc1035-owner": "ops"}}
 
     answer = node_answer(CONFIG, "n.node.consul.", "A", node, {})
@@ -100,7 +100,7 @@ def test_two_instances_at_one_address_are_one_address_but_two_services() -> None
     assert [record.data[2] for record in by_service.records] == [1, 2]
 
 
-def test_an_instance_with_an_address_of_its_own_is_found_by_that() -> None:
+def test_a_service_address_takes_precedence_over_the_node_address() -> None:
     found = instance("n", "10.0.0.1", Address="10.9.9.9")
     found["Node"]["Meta"] = {"os": "linux"}
 
@@ -113,7 +113,7 @@ def test_an_instance_with_an_address_of_its_own_is_found_by_that() -> None:
     ]
 
 
-def test_a_port_that_there_is_not_is_cut_as_go_does() -> None:
+def test_an_out_of_range_port_wraps_to_16_bits_as_in_go() -> None:
     odd = [instance("n", "10.0.0.1", Port=port) for port in (65_536 + 80, -1)]
 
     answer = service_answer(CONFIG, "s.", "SRV", 0, odd, {})
@@ -157,7 +157,7 @@ def test_an_instance_without_checks_in_another_datacenter_has_its_weight() -> No
     assert service_answer(CONFIG, "s.", "SRV", 0, [far], {}).records[0].data[1] == 5
 
 
-def test_an_address_in_a_name_answers_where_its_kind_is_asked_for() -> None:
+def test_an_addr_name_resolves_only_for_the_matching_query_type() -> None:
     lasting = DnsConfig(node_ttl=12)
     assert address_answer(lasting, "x.", "A", "10.0.0.1").records[0].ttl == 12
     assert not address_answer(CONFIG, "x.", "AAAA", "10.0.0.1").records
@@ -176,7 +176,7 @@ def test_the_longest_matching_pattern_sets_the_ttl() -> None:
 @pytest.mark.parametrize(
     "given", [{"nod_ttl": "1s"}, {"node_ttl": "1"}, {"only_passing": "yes"}, {"soa": [1]}]
 )
-def test_a_setting_that_makes_no_sense_is_named(given: dict[str, Any]) -> None:
+def test_the_error_names_an_invalid_dns_setting(given: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match=next(iter(given))):
         read_dns_config("consul.", given)
 
@@ -220,7 +220,7 @@ def test_an_answer_is_truncated_to_the_clients_size_limit(
     assert addresses == {record.target for record in told}
 
 
-def test_a_chain_of_aliases_reaches_to_its_address() -> None:
+def test_a_cname_chain_is_followed_to_its_address() -> None:
     chain = [Record(f"{n}.", "CNAME", 0, (f"{n + 1}.",)) for n in range(5)]
 
     message = written(Answer(records=[*chain, Record("5.", "A", 0, ("10.0.0.1",))]))
@@ -228,7 +228,7 @@ def test_a_chain_of_aliases_reaches_to_its_address() -> None:
     assert len(message.answer) == 6
 
 
-def test_a_stream_takes_everything() -> None:
+def test_a_tcp_response_is_not_truncated() -> None:
     message = written(MANY, is_tcp=True)
 
     assert sum(map(len, message.answer)) == len(message.additional) == 100

@@ -36,7 +36,7 @@ def port_of(consul: Server) -> int:
 
 
 @pytest.mark.slow
-def test_only_calls_of_an_agent_are_answered() -> None:
+def test_the_server_port_rejects_plain_store_requests() -> None:
     get = encode_command(Get("secret"))
     put = encode_request(Command(1, 1, 1, encode_command(Put("secret", b"other"))))
     asked = {

@@ -173,7 +173,7 @@ def answered_as(terminal: Terminal, command: str, expected: str) -> tuple[list[s
         time.sleep(0.1)
 
 
-def test_the_introductions_show_what_happens(terminal: Terminal) -> None:
+def test_the_introductory_examples_match_the_actual_output(terminal: Terminal) -> None:
     text = terminal.here(SESSIONS.read_text())
     found = re.search(r"```json\n(.*?)```", text, re.DOTALL)
     assert found is not None

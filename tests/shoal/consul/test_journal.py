@@ -13,7 +13,7 @@ FORGED = "n1\n2026-12-24T00:00:00.000Z [ERROR] agent: forged\x1b[31m\u2028\x85"
 ESCAPED = r"n1\n2026-12-24T00:00:00.000Z [ERROR] agent: forged\x1b[31m\u2028\x85"
 
 
-def test_a_name_forges_no_line_and_no_colour() -> None:
+def test_a_name_cannot_inject_log_lines_or_colours() -> None:
     record = logging.makeLogRecord(
         {"name": "shoal.consul.sync", "msg": "%s has", "args": (FORGED,)}
     )

@@ -82,7 +82,7 @@ def test_changing_keys_requires_permission(start: Start) -> None:
 
 
 @pytest.mark.slow
-def test_a_changed_key_counts_after_a_restart(tmp_path: Path) -> None:
+def test_a_keyring_change_survives_a_restart(tmp_path: Path) -> None:
     settings: dict[str, Any] = {"encrypt": OLD, "data_dir": tmp_path, "dev_mode": False}
     with server(**settings) as before:
         ask(before, "POST", "/v1/operator/keyring", {"Key": NEW})

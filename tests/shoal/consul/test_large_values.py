@@ -56,7 +56,9 @@ def test_servers_of_the_last_release_that_refuse_them_still_agree(*, are_upgrade
 
 
 @pytest.mark.parametrize("are_upgraded", [False, True])
-def test_so_do_they_about_rules_in_capitals(*, are_upgraded: bool) -> None:
+def test_upper_case_access_levels_are_accepted_only_after_all_servers_are_upgraded(
+    *, are_upgraded: bool
+) -> None:
     state = State()
     state.write(tokens.establish, settings(CoverRecords=are_upgraded, Enabled=False), None)
     policy = {"ID": str(uuid4()), "Name": "a", "Description": "", "Datacenters": None}

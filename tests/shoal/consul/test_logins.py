@@ -60,7 +60,7 @@ CONFIG = {
 # --- tokens
 
 
-def test_a_token_is_known_by_any_of_the_keys_and_its_claims_become_attributes() -> None:
+def test_any_configured_key_verifies_a_token_and_its_claims_become_attributes() -> None:
     settings = read_settings(CONFIG)
 
     claims = verify(token(a={"b/c": [0, True]}, groups=["x", 2]), settings.keys, settings)
@@ -102,7 +102,7 @@ def test_a_token_that_breaks_any_rule_is_refused(changes: dict[str, Any]) -> Non
         verify(token(**{"iss": "nomad", **changes}), settings.keys, settings)
 
 
-def test_an_audience_has_to_be_expected() -> None:
+def test_an_unexpected_audience_is_rejected() -> None:
     settings = read_settings({"JWTValidationPubKeys": [public(KEY)]})
 
     assert verify(token(aud=None), settings.keys, settings)
@@ -266,7 +266,7 @@ def test_contacting_an_issuer_requires_permission(consul: Server) -> None:
 
 
 @pytest.mark.parametrize(("primary", "is_local"), [("", False), ("dc2", True)])
-def test_only_the_primary_datacenter_makes_tokens_for_all(primary: str, *, is_local: bool) -> None:
+def test_only_the_primary_datacenter_creates_global_tokens(primary: str, *, is_local: bool) -> None:
     state = State()
     state.write(tokens.establish, settings(Enabled=False, Primary=primary), None)
     method = dict.fromkeys(("Name", "Type", "DisplayName", "Description"), "m")
@@ -343,7 +343,7 @@ def test_an_issuer_is_asked_for_its_keys_once(consul: Server, *, discovers: bool
         assert asked.count("/keys") == 1
 
 
-def test_the_commands_do_the_same(
+def test_the_command_line_manages_auth_methods_and_logins(
     consul: Server,
     tmp_path: Path,
     capfdbinary: pytest.CaptureFixture[bytes],

@@ -86,7 +86,7 @@ def test_a_restored_state_has_its_own_indexes() -> None:
     assert state.read(policies.policy, "", "saved").value is not None
 
 
-def test_a_strange_record_is_passed_over() -> None:
+def test_a_malformed_record_is_skipped() -> None:
     state = State()
     strange = path("policies", "strange")
     state.replica.store.apply(Put(strange, b"\xc1"))

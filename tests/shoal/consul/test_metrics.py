@@ -71,7 +71,7 @@ def test_requests_are_counted_by_method_and_endpoint_without_names_of_users(
     assert told["consul_http_GET_v1_agent_checks_count"] == 1
 
 
-def test_every_metric_of_a_call_is_of_one_that_exists() -> None:
+def test_every_timed_call_names_an_existing_function() -> None:
     modules = {name.partition(".")[0] for name in WRITES}
 
     assert {*telemetry._CALLS} - {*WRITES, *READS, *modules} == set()

@@ -69,7 +69,9 @@ def test_a_snapshot_imports_keys_acls_queries_and_nodes(restore: Callable[[Serve
 
 
 @pytest.mark.slow
-def test_without_access_control_the_rest_is_taken_over(restore: Callable[[Server], str]) -> None:
+def test_the_other_records_are_imported_when_acls_are_disabled(
+    restore: Callable[[Server], str],
+) -> None:
     with server() as consul:
         assert restore(consul).splitlines()[0].endswith("because ACLs are disabled in this cluster")
         assert len(ask(consul, "GET", "/v1/kv/?keys")) == 3

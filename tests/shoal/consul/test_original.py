@@ -167,7 +167,7 @@ def test_a_shoal_member_is_a_node_in_a_hashicorp_consul_pool(pool: Original) -> 
 
 
 @without_consul
-def test_the_sessions_of_a_member_of_ours_end_when_it_dies(pool: Original) -> None:
+def test_the_sessions_of_a_shoal_member_end_when_it_fails(pool: Original) -> None:
     async def live() -> None:
         us = member(pool)
         await us.start()

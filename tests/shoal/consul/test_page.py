@@ -79,7 +79,7 @@ def show(chromium: Browser, place: str, wanted: str) -> str:
         ("#/map", "coordinate"),
     ],
 )
-def test_every_view_shows_what_there_is_and_text_stays_text(
+def test_every_view_shows_its_data_and_never_parses_text_as_markup(
     chromium: Browser, place: str, wanted: str
 ) -> None:
     assert wanted in show(chromium, place, wanted)
@@ -87,7 +87,7 @@ def test_every_view_shows_what_there_is_and_text_stays_text(
     assert chromium.errors == []
 
 
-def test_a_view_follows_what_changes(chromium: Browser, consul: Server) -> None:
+def test_a_view_updates_when_its_data_changes(chromium: Browser, consul: Server) -> None:
     show(chromium, "#/services", EVIL)
 
     put(consul, "/v1/agent/service/register", {"Name": "newcomer"})
@@ -95,7 +95,7 @@ def test_a_view_follows_what_changes(chromium: Browser, consul: Server) -> None:
     assert "newcomer" in show(chromium, "#/services", "newcomer")
 
 
-def test_a_key_is_changed_unless_somebody_else_was_faster(
+def test_a_key_is_saved_unless_it_was_changed_concurrently(
     chromium: Browser, consul: Server
 ) -> None:
     put(consul, "/v1/kv/counter", b"before")
@@ -115,7 +115,7 @@ def test_a_key_is_changed_unless_somebody_else_was_faster(
     assert get(consul, "counter") == "theirs"
 
 
-def test_a_key_with_dots_in_its_name_is_no_other_key(chromium: Browser, consul: Server) -> None:
+def test_dot_segments_in_a_key_name_are_not_normalised(chromium: Browser, consul: Server) -> None:
     operations = [{"KV": {"Verb": "set", "Key": key, "Value": "b25l"}} for key in ("x/../y", "y")]
     put(consul, "/v1/txn", operations)
 

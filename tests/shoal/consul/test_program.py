@@ -73,7 +73,7 @@ def test_an_agent_that_cannot_listen_names_the_flag_to_change() -> None:
 
 
 @pytest.mark.slow
-def test_the_client_of_that_name_can_still_be_imported() -> None:
+def test_the_third_party_consul_package_is_not_shadowed() -> None:
     path = os.pathsep.join([str(EXAMPLES), *filter(None, [os.environ.get("PYTHONPATH")])])
     command = [sys.executable, "-c", "import consul; print(consul.Consul.__name__)"]
     environment = os.environ | {"PYTHONPATH": path}

@@ -77,7 +77,7 @@ def status(consul: Server, path: str, method: str = "GET") -> tuple[int, str]:
 # --- HTTP
 
 
-def test_only_the_allowed_networks_change_something() -> None:
+def test_only_the_allowed_networks_may_write() -> None:
     with server(allow_write_http_from=("10.0.0.0/8",)) as consul:
         assert status(consul, "/v1/kv/a", "PUT") == (403, "Access is restricted")
         assert status(consul, "/v1/agent/leave", "PUT") == (403, "Access is restricted")
@@ -103,7 +103,7 @@ def speak(consul: Server, context: ssl.SSLContext) -> str:
 
 
 @pytest.mark.slow
-def test_tls_has_the_least_version_and_the_suites_that_are_set(files: dict[str, Any]) -> None:
+def test_tls_uses_the_configured_minimum_version_and_cipher_suites(files: dict[str, Any]) -> None:
     old = ssl.create_default_context(cafile=files["cert_file"])
     old.maximum_version = ssl.TLSVersion.TLSv1_2
     other = ssl.create_default_context(cafile=files["cert_file"])
@@ -154,7 +154,7 @@ def test_a_reload_shows_a_renewed_certificate(tmp_path: Path) -> None:
         ({"ca_file": Path("none.pem")}, "Error loading certificates"),
     ],
 )
-def test_tls_that_can_not_hold_is_refused(
+def test_invalid_tls_settings_are_rejected_at_startup(
     files: dict[str, Any], settings: dict[str, Any], complaint: str
 ) -> None:
     with (
@@ -175,7 +175,7 @@ def test_servers_do_not_start_without_the_certificates_that_they_have_to_check(
 
 
 @pytest.mark.slow
-def test_commands_check_the_agent_unless_they_are_told_not_to(files: dict[str, Any]) -> None:
+def test_commands_verify_the_agents_certificate_unless_disabled(files: dict[str, Any]) -> None:
     with server(https_port=0, **files) as consul:
         address = "https://{}:{}".format(*consul.agent.https_address)
 
@@ -215,7 +215,9 @@ def test_commands_log_in_at_a_proxy_as_the_environment_says(
 
 
 @pytest.mark.slow
-def test_a_check_by_grpc_trusts_any_certificate_only_if_it_says_so(files: dict[str, Any]) -> None:
+def test_a_grpc_check_skips_certificate_verification_only_if_configured(
+    files: dict[str, Any],
+) -> None:
     library = pytest.importorskip("grpc")
 
     method = library.unary_unary_rpc_method_handler(lambda *_: b"\x08\x01")
@@ -233,7 +235,7 @@ def test_a_check_by_grpc_trusts_any_certificate_only_if_it_says_so(files: dict[s
     assert (trusting.status, checking.status) == ("passing", "critical")
 
 
-def test_outputs_of_checks_are_thrown_away_on_demand() -> None:
+def test_check_output_is_discarded_if_configured() -> None:
     local = LocalState("n", lambda: None)
     local.keeps_output = False
     local.add_check({"Name": "a", "TTL": 9})
@@ -249,7 +251,7 @@ def test_outputs_of_checks_are_thrown_away_on_demand() -> None:
 # --- gossip
 
 
-def test_gossip_does_not_listen_where_it_was_not_to() -> None:
+def test_gossip_does_not_listen_on_an_unconfigured_address() -> None:
     with pytest.raises(ConfigurationError, match="serf_lan"), server(serf_lan_addr="127.0.0.9"):
         pytest.fail("it has started")
 

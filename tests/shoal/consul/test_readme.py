@@ -37,7 +37,7 @@ def test_the_fixture_works_with_a_third_party_client(tmp_path: Path) -> None:
     assert "1 passed" in done.stdout, done.stdout + done.stderr
 
 
-def test_three_copied_lines_are_a_cluster(tmp_path: Path) -> None:
+def test_the_three_commands_in_the_manual_start_a_cluster(tmp_path: Path) -> None:
     lines = elsewhere(block("sh")).replace("/tmp/", f"{tmp_path}/")
     lines = lines.replace("shoal consul", f"exec {sys.executable} -m shoal consul")
     with ExitStack() as stack:

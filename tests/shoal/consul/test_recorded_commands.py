@@ -106,7 +106,7 @@ def comparable(text: str) -> list[str]:
     return sorted(filter(None, lines))
 
 
-def test_commands_print_what_they_printed_there(
+def test_commands_print_the_output_recorded_from_consul(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # They were typed before any agent had told where it is.

@@ -75,7 +75,9 @@ SECRET = path("settings", "acl")
 
 @pytest.mark.parametrize("prefix", ["\0", "\0consul/", SECRET, "\0other/"])
 @pytest.mark.parametrize("is_controlled", [True, False])
-def test_no_request_names_a_record_as_a_key(prefix: str, is_controlled: bool) -> None:
+def test_no_request_can_access_an_internal_record_as_a_key(
+    prefix: str, is_controlled: bool
+) -> None:
     state = State()
     state.write(tokens.establish, settings(Enabled=is_controlled), None)
     state.token = SERVERS  # with all rights
@@ -102,7 +104,7 @@ def test_no_request_names_a_record_as_a_key(prefix: str, is_controlled: bool) ->
     assert state.replica.store.get(SECRET) == before
 
 
-def test_all_keys_are_the_users(state: State) -> None:
+def test_the_kv_api_neither_lists_nor_deletes_internal_records(state: State) -> None:
     state.write(keys.put, "a", b"v", 0, None, None, None)
 
     assert state.read(keys.names, "", "").value == ["a"]
@@ -138,7 +140,7 @@ def test_an_agent_without_a_replica_receives_the_complete_result(state: State) -
     assert told("snapshots.save") == b"".join(state.read(snapshots.save).value)
 
 
-def test_a_snapshot_brings_no_settings_of_access_control(state: State) -> None:
+def test_a_snapshot_does_not_restore_acl_settings(state: State) -> None:
     other = State()
     other.write(tokens.establish, settings(Enabled=False, Secret=next(_IDS)), None)
     other.write(keys.put, "a", b"v", 0, None, None, None)

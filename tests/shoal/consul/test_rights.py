@@ -166,7 +166,7 @@ def test_an_alias_shows_only_what_its_token_may_read(ask: Ask, web: str) -> None
 
 
 @pytest.mark.slow
-def test_an_agents_master_token_holds_at_the_agent_and_nowhere_else(ask: Ask) -> None:
+def test_the_agent_master_token_is_valid_only_at_its_agent(ask: Ask) -> None:
     _, operator = token(ask, 'agent "test" { policy = "write" }')
     names = ("agent_master", "acl_agent_master_token")
     for secret, name in enumerate(names):
@@ -257,7 +257,7 @@ def test_a_token_expires_at_its_expiration_time(ask: Ask) -> None:
     assert "Cannot change expiration time" in ask("PUT", path, {"ExpirationTTL": "2h"})[1]
 
 
-def test_a_token_for_one_datacenter_stands_for_no_service_elsewhere(ask: Ask) -> None:
+def test_a_local_token_rejects_a_service_identity_with_datacenters(ask: Ask) -> None:
     web = {"ServiceName": "web", "Datacenters": ["dc2"]}
     told = ask("PUT", "/v1/acl/token", {"ServiceIdentities": [web], "Local": True})[1]
     assert "cannot specify a list of datacenters" in told

@@ -77,7 +77,7 @@ def garbage(port: str, rng: Random, size: int) -> bytes:
 
 
 @pytest.mark.parametrize("port", STREAMS)
-def test_garbage_in_connections_harms_nobody(consul: Solo, port: str) -> None:
+def test_garbage_on_tcp_connections_does_not_affect_other_clients(consul: Solo, port: str) -> None:
     rng, before = Random(port), memory(consul)
     for number in range(300):
         size = 4 * MIB if number % 50 == 0 else 2000
@@ -91,7 +91,7 @@ def test_garbage_in_connections_harms_nobody(consul: Solo, port: str) -> None:
 
 
 @pytest.mark.parametrize("port", DATAGRAMS)
-def test_garbage_in_datagrams_harms_nobody(consul: Solo, port: str) -> None:
+def test_garbage_datagrams_do_not_affect_other_clients(consul: Solo, port: str) -> None:
     rng, before = Random(port), memory(consul)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
         for _ in range(5000):
@@ -102,7 +102,7 @@ def test_garbage_in_datagrams_harms_nobody(consul: Solo, port: str) -> None:
 
 
 @pytest.mark.parametrize("path", ["/v1/kv/large", "/v1/txn", "/v1/agent/service/register"])
-def test_a_body_without_end_is_not_kept(consul: Solo, path: str) -> None:
+def test_an_endless_request_body_is_not_buffered(consul: Solo, path: str) -> None:
     before, chunk = memory(consul), b"100000\r\n%s\r\n" % bytes(MIB)
     head = f"PUT {path} HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n".encode()
     with socket.create_connection(("127.0.0.1", consul.ports["http"]), timeout=PATIENCE) as client:
@@ -115,7 +115,7 @@ def test_a_body_without_end_is_not_kept(consul: Solo, path: str) -> None:
     assert memory(consul) - before < 200
 
 
-def test_slow_clients_disturb_nobody(consul: Solo) -> None:
+def test_slow_clients_do_not_delay_other_clients(consul: Solo) -> None:
     value = Request(f"{consul.url}/v1/kv/large", bytes(500_000), method="PUT")
     urlopen(value, timeout=PATIENCE).close()
     before, place = memory(consul), ("127.0.0.1", consul.ports["http"])
@@ -251,7 +251,7 @@ def write(consul: Solo, value: bytes) -> None:
     urlopen(Request(f"{consul.url}/v1/kv/news", value, method="PUT"), timeout=60).close()
 
 
-def test_ten_thousand_wait_at_once(consul: Solo, many_files: int) -> None:
+def test_ten_thousand_blocking_queries_wait_concurrently(consul: Solo, many_files: int) -> None:
     write(consul, b"old")
     index = ask(f"{consul.url}/v1/kv/news")[0]["ModifyIndex"]
 

@@ -34,7 +34,7 @@ def read(consul: Server, options: str) -> tuple[int, Message]:
 
 
 @pytest.mark.slow
-def test_a_server_without_a_leader_says_for_how_long() -> None:
+def test_a_leaderless_server_reports_the_time_since_leader_contact() -> None:
     ports = [free_port() for _ in range(2)]
     seeds = tuple(f"127.0.0.1:{port}" for port in ports)
     pair = [

@@ -27,7 +27,7 @@ def test_a_key_has_its_own_index_and_a_missing_key_has_the_latest_index() -> Non
     assert state.read(keys.tree, "none/").index == 2
 
 
-def test_an_entry_that_makes_no_sense_is_refused_and_stops_no_server() -> None:
+def test_a_malformed_entry_is_rejected_and_stops_no_server() -> None:
     state = State()
 
     with pytest.raises(ConsulError, match="internal error: KeyError"):
@@ -40,7 +40,7 @@ def test_a_lock_needs_a_session() -> None:
         put(State(), "a", acquire="")
 
 
-def test_a_transaction_whose_answer_is_too_large_says_that_it_is_done() -> None:
+def test_a_transaction_with_an_oversized_response_reports_that_it_was_applied() -> None:
     state = State()
     for number in range(ANSWER_BYTES_MAX // 500_000 + 1):
         put(state, f"large/{number}", bytes(500_000))

@@ -34,7 +34,7 @@ def test_a_template_reports_missing_data_until_it_is_fetched() -> None:
     assert (second.text, second.missing) == ("<1>", frozenset())
 
 
-def test_a_key_that_there_is_not_is_waited_for_unless_there_is_a_default() -> None:
+def test_a_template_waits_for_a_missing_key_unless_it_has_a_default() -> None:
     known = {Lookup("key", "a"): None}
 
     assert Template("{{ key('a') }}", "t").render(known, {}).missing == {Lookup("key", "a")}
@@ -42,7 +42,7 @@ def test_a_key_that_there_is_not_is_waited_for_unless_there_is_a_default() -> No
 
 
 @pytest.mark.parametrize("source", ["a\n{{ key( }}", "{% for %}"])
-def test_a_template_that_makes_no_sense_is_refused_with_its_line(source: str) -> None:
+def test_an_invalid_template_is_rejected_with_its_line_number(source: str) -> None:
     with pytest.raises(TemplateFault, match=rf"t\.j2, line {source.count(chr(10)) + 1}: "):
         Template(source, "t.j2")
 
@@ -96,9 +96,7 @@ def test_the_examples_make_a_proxys_servers_and_an_ensemble(
 
 
 @pytest.mark.slow
-def test_a_file_follows_what_changes_and_a_command_runs_each_time(
-    consul: Server, tmp_path: Path
-) -> None:
+def test_each_change_rewrites_the_file_and_runs_the_command(consul: Server, tmp_path: Path) -> None:
     source, target, log = tmp_path / "in.j2", tmp_path / "out", tmp_path / "log"
     source.write_text("{{ key('colour') }}\n")
     job = f"{source}:{target}:cat {target} >> {log}; echo told"

@@ -13,7 +13,7 @@ from shoal.consul.testing import server
 pytestmark = pytest.mark.real_time
 
 
-def test_it_starts_within_a_third_of_a_second() -> None:
+def test_the_test_server_starts_within_a_third_of_a_second() -> None:
     taken: list[float] = []
     while not taken or min(taken) > 0.3:  # a busy machine delays some, not all
         assert len(taken) < 50, taken

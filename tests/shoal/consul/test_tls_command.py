@@ -79,7 +79,7 @@ def test_a_mistake_is_named_and_leaves_no_file(
     assert len([*folder.iterdir()]) == 2
 
 
-def test_a_ca_may_be_kept_to_its_domain(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_ca_may_be_constrained_to_its_domain(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["tls", "ca", "create", "-domain=d", "-name-constraint", "-cluster-id=c"]) == 0
     assert run(["tls", "cert", "create", "-cli", "-domain=d"]) == 0
     assert run(["tls", "cert", "create", "-server", "-domain=d", "-additional-dnsname=a.b"]) == 1

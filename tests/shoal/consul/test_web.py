@@ -133,13 +133,13 @@ def test_a_path_may_be_written_as_people_and_proxies_write_it(consul: Server, ta
 
 
 @pytest.mark.parametrize("kind", ["service", "check"])
-def test_what_is_not_registered_can_be_deregistered(consul: Server, kind: str) -> None:
+def test_deregistering_an_unknown_record_succeeds(consul: Server, kind: str) -> None:
     request = f"PUT /v1/agent/{kind}/deregister/none HTTP/1.1\r\nHost: a\r\n\r\n"
 
     assert said(consul, request.encode()) == b"HTTP/1.1 200 OK"
 
 
-def test_a_client_that_stops_halfway_disturbs_nobody(consul: Server) -> None:
+def test_a_stalled_client_does_not_delay_other_clients(consul: Server) -> None:
     with socket.create_connection((consul.host, consul.port)) as slow:
         slow.sendall(b"PUT /v1/kv/slow HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\nhalf")
         assert ask(consul, "/v1/kv/fast", "PUT", b"1") is True
@@ -149,7 +149,7 @@ def test_a_client_that_stops_halfway_disturbs_nobody(consul: Server) -> None:
 
 
 @pytest.mark.parametrize("key", ["x/../y", "../agent/maintenance", "a//b", "/a", "./b", "a/."])
-def test_a_key_with_escaped_slashes_is_itself(consul: Server, key: str) -> None:
+def test_escaped_slashes_are_part_of_the_key_name(consul: Server, key: str) -> None:
     path = f"/v1/kv/{quote(key, safe='')}"
 
     assert ask(consul, path, "PUT", key.encode()) is True
@@ -225,7 +225,7 @@ def test_idle_connections_are_evicted_when_file_descriptors_run_out(
         assert busy.recv(10_000).startswith(b"HTTP/1.1 404")
 
 
-def test_a_body_has_a_time_as_well(consul: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_incomplete_body_times_out(consul: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bodies, "TIME", 0.05)
     head = b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nhalf"
     with opened(consul, head) as slow:
@@ -251,7 +251,7 @@ def test_a_snapshot_upload_without_permission_is_rejected_before_its_body() -> N
             assert client.recv(100).startswith(b"HTTP/1.1 403")
 
 
-def test_a_client_may_have_so_many_connections_only() -> None:
+def test_connections_per_client_are_limited() -> None:
     with server(http_max_conns_per_client=2) as consul:
         first, second = (socket.create_connection((consul.host, consul.port)) for _ in range(2))
         with first, second:
@@ -294,7 +294,7 @@ def test_https_without_certificates_is_refused() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("module", [keys, transactions])
-def test_a_long_answer_takes_turns_with_probes_and_heartbeats(
+def test_a_long_response_does_not_block_probes_and_heartbeats(
     module: ModuleType, consul: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     size = 20 * LONG
@@ -323,7 +323,7 @@ def test_a_long_answer_takes_turns_with_probes_and_heartbeats(
 
 @pytest.mark.parametrize("pretty", [True, False])
 @pytest.mark.parametrize("size", [1, LONG, LONG + 1, 3 * LONG])
-def test_the_pieces_of_an_answer_are_the_answer(size: int, *, pretty: bool) -> None:
+def test_the_pieces_of_a_response_join_to_the_whole_response(size: int, *, pretty: bool) -> None:
     records = {f"k\n{number}]": [{"Value": b"v"}, "\n]\n"] for number in range(size)}
 
     for value in (records, [*records.items()], {"Results": records, "Errors": None}):

@@ -25,7 +25,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     cluster.close()
 
 
-def test_nothing_is_lost_or_doubled_while_the_leader_is_killed(
+def test_no_write_is_lost_or_duplicated_when_the_leader_is_killed(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     report = tmp_path / "watch"

@@ -54,7 +54,7 @@ def test_keys_are_read_and_written_as_json(etcd: shoal.etcd.RunningServer, versi
     assert found["count"] == "1"
 
 
-def test_a_watch_is_a_line_for_each_response(etcd: shoal.etcd.RunningServer) -> None:
+def test_a_watch_streams_one_line_per_response(etcd: shoal.etcd.RunningServer) -> None:
     watch = {"create_request": {"key": coded("watched")}}
     with closing(HTTPConnection(etcd.host, etcd.port, timeout=10)) as connection:
         connection.request("POST", "/v3/watch", json.dumps(watch))
@@ -67,7 +67,7 @@ def test_a_watch_is_a_line_for_each_response(etcd: shoal.etcd.RunningServer) -> 
             assert event["kv"]["value"] == coded("1")
 
 
-def test_a_refusal_has_a_code_and_words(etcd: shoal.etcd.RunningServer) -> None:
+def test_an_error_response_has_a_code_and_a_message(etcd: shoal.etcd.RunningServer) -> None:
     status, refusal = post(etcd, "/v3/kv/put", value=coded("1"))
 
     words = "etcdserver: key is not provided"
@@ -77,7 +77,9 @@ def test_a_refusal_has_a_code_and_words(etcd: shoal.etcd.RunningServer) -> None:
     assert "use a client for version 3" in get(etcd, "/v2/keys/a")[1]
 
 
-def test_a_script_finds_what_it_looks_for_in_the_text(etcd: shoal.etcd.RunningServer) -> None:
+def test_gateway_json_is_compact_and_unknown_request_fields_are_ignored(
+    etcd: shoal.etcd.RunningServer,
+) -> None:
     """As `curl | grep` with a real etcd: no blanks; a field that isn't known does no harm."""
     with closing(HTTPConnection(etcd.host, etcd.port, timeout=10)) as connection:
         connection.request("POST", "/v3/kv/put", '{"key":"c2NyaXB0","value":"MQ==","new":true}')
@@ -98,7 +100,7 @@ def test_probes_report_a_healthy_server(etcd: shoal.etcd.RunningServer) -> None:
     assert json.loads(get(etcd, "/version")[1])["etcdcluster"] == "3.5.0"
 
 
-def test_probes_may_pass_over_a_full_database(etcd: shoal.etcd.RunningServer) -> None:
+def test_health_probes_can_exclude_the_nospace_alarm(etcd: shoal.etcd.RunningServer) -> None:
     """As kubeadm's: to restart the server would not make room."""
     alarm = {"memberID": "1", "alarm": "NOSPACE"}
     post(etcd, "/v3/maintenance/alarm", action="ACTIVATE", **alarm)
@@ -124,7 +126,7 @@ def test_metrics_have_the_names_of_etcd(etcd: shoal.etcd.RunningServer) -> None:
     assert any(line.startswith("etcd_disk_wal_fsync_duration_seconds_bucket") for line in lines)
 
 
-def test_pages_have_a_port_of_their_own_if_wanted() -> None:
+def test_status_pages_can_use_a_separate_port() -> None:
     port = free_port()
     with shoal.etcd.server(listen_metrics_urls=f"http://127.0.0.1:{port}") as etcd:
         etcd.port = port

@@ -112,14 +112,16 @@ def test_every_answer_arrives_whole_whatever_the_windows_are(
 
 
 @given(st.binary(max_size=300))
-def test_no_bytes_of_a_client_raise(data: bytes) -> None:
+def test_arbitrary_client_bytes_raise_no_exception(data: bytes) -> None:
     echo = Echo()
 
     echo.server.receive(frame(SETTINGS, 0, 0) + data)
 
 
 @given(st.integers(0, 12), st.integers(0, 255), st.integers(0, 5), st.binary(max_size=40))
-def test_no_frame_of_a_client_raises(kind: int, flags: int, stream: int, payload: bytes) -> None:
+def test_arbitrary_client_frames_raise_no_exception(
+    kind: int, flags: int, stream: int, payload: bytes
+) -> None:
     echo = Echo()
     echo.server.receive(frame(HEADERS, 4, 1, hpack.Encoder().encode(REQUEST)))
 

@@ -42,7 +42,7 @@ def test_a_learner_votes_only_after_its_promotion() -> None:
     assert replica.state.numbers == {"n4.1": 4}
 
 
-def test_a_promotion_that_came_too_early_is_taken_back() -> None:
+def test_a_premature_promotion_is_reverted() -> None:
     replica = with_learner()
     change(replica, "Enter", raftID="n4.1", peerURLs=[URL])
 

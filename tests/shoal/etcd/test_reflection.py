@@ -54,7 +54,7 @@ def test_all_services_are_listed(client: Client, version: str) -> None:
         ("grpc.health.v1.Health.Check", "grpc.health.v1.HealthCheckRequest", False),
     ],
 )
-def test_a_method_is_described_with_all_that_it_needs(
+def test_a_method_is_described_with_its_dependencies(
     client: Client, method: str, takes: str, *, is_stream: bool
 ) -> None:
     answer = asked(client, file_containing_symbol=method)

@@ -49,7 +49,7 @@ def create(key: bytes, **fields: Any) -> Any:
     return pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key, **fields))
 
 
-def test_what_was_written_is_read_by_everybody(client: Client) -> None:
+def test_default_and_serializable_reads_see_a_write(client: Client) -> None:
     put = client("KV/Put", key=b"read/a", value=b"1")
 
     found = client("KV/Range", key=b"read/a")
@@ -61,7 +61,7 @@ def test_what_was_written_is_read_by_everybody(client: Client) -> None:
     assert found.header.member_id
 
 
-def test_a_refusal_has_the_code_and_the_words_of_etcd(client: Client) -> None:
+def test_an_error_has_etcds_code_and_message(client: Client) -> None:
     with pytest.raises(grpc.RpcError) as refused:
         client("KV/Put", key=b"")
 
@@ -163,7 +163,7 @@ def test_a_server_keeps_its_data_and_its_port_through_a_stop() -> None:
 
 
 @pytest.mark.slow
-def test_a_cut_holds_answers_back_until_it_is_healed() -> None:
+def test_a_partition_delays_responses_until_it_is_healed() -> None:
     with shoal.etcd.server() as etcd:
         client = Client(etcd)
         client("KV/Put", key=b"a", value=b"1")

@@ -58,7 +58,7 @@ def test_a_joining_server_does_not_bootstrap() -> None:
     assert settings("--initial-cluster-state existing").founders == 0
 
 
-def test_a_flag_counts_more_than_a_variable_and_a_file_more_than_both(tmp_path: Path) -> None:
+def test_a_flag_overrides_a_variable_and_a_file_overrides_both(tmp_path: Path) -> None:
     file = tmp_path / "etcd.yml"
     file.write_text(
         "name: file\nclient-transport-security: {cert-file: a.crt, client-cert-auth: false}\n",
@@ -197,7 +197,7 @@ def test_gossip_announces_the_address_that_others_are_given(url: str, announced:
     assert own_place(found) == announced
 
 
-def test_the_second_port_between_servers_is_known_to_firewalls_unless_it_is_taken() -> None:
+def test_the_raft_port_is_predictable_unless_it_is_in_use() -> None:
     (found,) = read_urls("listen-peer-urls", "http://127.0.0.1:2380")
     (chosen,) = read_urls("listen-peer-urls", "http://127.0.0.1:20380")
 

@@ -63,7 +63,7 @@ def test_a_real_snapshot_has_its_revisions_leases_and_users() -> None:
 
 
 @pytest.mark.slow
-def test_what_we_write_is_read_as_the_same_state() -> None:
+def test_a_written_snapshot_is_read_back_as_the_same_state() -> None:
     state = State()
     etcd = state.etcd
     etcd.lease_grant(60, 7, now=0)
@@ -146,7 +146,7 @@ def test_damage_is_refused_or_harmless(place: int, change: int) -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"text", bytes(8192), b"PK\3\4" * 3000])
-def test_another_file_is_refused(data: bytes) -> None:
+def test_a_file_that_is_not_a_snapshot_is_rejected(data: bytes) -> None:
     with pytest.raises(NotASnapshot):
         read_database(data)
 
@@ -172,7 +172,7 @@ def test_three_servers_begin_with_a_snapshot_and_a_real_etcd_reads_theirs(tmp_pa
     assert done.returncode == 0, done.stderr
 
 
-def test_the_directory_of_a_real_etcd_is_not_begun_empty(tmp_path: Path) -> None:
+def test_the_server_refuses_to_start_on_an_upstream_etcd_directory(tmp_path: Path) -> None:
     (tmp_path / "member" / "snap").mkdir(parents=True)
 
     server = shoal.etcd.server(data_dir=tmp_path)

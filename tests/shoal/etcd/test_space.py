@@ -58,7 +58,7 @@ def test_history_is_compacted_after_its_retention_time() -> None:
 
 
 @pytest.mark.slow
-def test_a_snapshot_is_written_beside_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_writing_a_snapshot_does_not_block_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     """It may have a gigabyte, and clients wait for answers meanwhile."""
     threads, write = [], LogDirectory.write
 

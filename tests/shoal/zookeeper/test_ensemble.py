@@ -120,7 +120,7 @@ def write_and_read(*ports: int) -> None:
         client.close()
 
 
-def test_encryption_without_certificates_ends_the_start(tmp_path: Path) -> None:
+def test_encryption_without_certificates_prevents_startup(tmp_path: Path) -> None:
     keys = {"dataDir": str(tmp_path), "clientPort": "0", **pem(Authority(tmp_path))}
     wrong = tmp_path / "wrong.pem"
     wrong.write_text("none")

@@ -36,7 +36,7 @@ def restored(replica):
     return copy
 
 
-def test_a_connection_that_the_session_has_left_can_neither_write_nor_close():
+def test_a_superseded_connection_can_neither_write_nor_close_its_session():
     replica, session, old = upgraded()
     new, _ = run(replica, kinds.ATTACH, session, b"password", "server.2")
     assert write(replica, session, new, create("/a", b"second")) == [0]

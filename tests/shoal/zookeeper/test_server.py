@@ -123,7 +123,7 @@ def test_ephemeral_and_ttl_nodes_expire_with_their_session_or_ttl(
     assert client.exists("/mine") is None
 
 
-def test_a_transaction_is_done_as_a_whole_or_not_at_all(connect: Clients) -> None:
+def test_a_transaction_is_atomic(connect: Clients) -> None:
     client = connect()
     client.create("/kept")
     transaction = client.transaction()
@@ -200,7 +200,7 @@ def test_a_session_its_watches_and_its_nodes_outlive_a_stop_of_the_server(
         connect().get("/lasting")
 
 
-def test_four_letters_are_answered(connect: Clients) -> None:
+def test_four_letter_commands_are_served(connect: Clients) -> None:
     client = connect()
     assert client.command(b"ruok") == "imok"
     assert "Mode: standalone" in client.command(b"srvr")
@@ -236,7 +236,7 @@ def test_a_hard_quota_cannot_be_exceeded(connect: Clients) -> None:
     client.create("/limited/b", b"12")
 
 
-def test_the_log_tells_when_a_soft_quota_is_exceeded(
+def test_an_exceeded_soft_quota_is_logged(
     connect: Clients, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(sessions, "QUOTA_PAUSE", 0.0)

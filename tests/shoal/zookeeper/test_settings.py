@@ -82,7 +82,7 @@ def test_myid_is_read_however_it_was_saved(tmp_path: Path, number: bytes) -> Non
     assert saved(tmp_path, ENSEMBLE.encode(), number).number == 2
 
 
-def test_a_server_s_line_may_say_where_its_clients_connect(tmp_path: Path) -> None:
+def test_a_server_line_may_specify_the_client_address(tmp_path: Path) -> None:
     text = ENSEMBLE.replace("clientPort=2181\t\n", "")
     assert saved(tmp_path, text.encode()).client == ("::", 2182)
 
@@ -101,7 +101,7 @@ def test_pages_are_served_only_where_the_file_asks_for_them() -> None:
     assert settings(admin_enableServer="false", admin_serverPort="8081").admin is None
 
 
-def test_a_protection_is_refused_only_if_it_is_asked_for() -> None:
+def test_an_unsupported_security_setting_is_rejected_only_if_enabled() -> None:
     assert settings(quorum_auth_enableSasl="false").ignored == ("quorum.auth.enableSasl",)
     with pytest.raises(ConfigurationError, match=r"quorum\.auth\.enableSasl is not supported"):
         settings(quorum_auth_enableSasl="true")
@@ -178,7 +178,7 @@ def test_the_table_has_every_system_property_of_a_real_server() -> None:
     assert {name for name in found if find_setting(name) is None} <= for_tests
 
 
-def test_system_properties_in_the_environment_count(tmp_path, monkeypatch) -> None:
+def test_system_properties_in_the_environment_are_applied(tmp_path, monkeypatch) -> None:
     monkeypatch.setenv("SERVER_JVMFLAGS", "-Xmx1g -Djute.maxbuffer=0x400000 -Dlog4j.debug")
     assert saved(tmp_path, ENSEMBLE.encode()).packet == 4 << 20
     monkeypatch.setenv("JVMFLAGS", "-Dzookeeper.sessionRequireClientSASLAuth=true")

@@ -109,7 +109,7 @@ def test_versions_and_cipher_suites_are_limited(files, keys, accepted):
         {"ssl.crl": "true"},
     ],
 )
-def test_a_protection_that_cannot_be_given_stops_the_start(files, keys):
+def test_an_unusable_tls_setting_prevents_startup(files, keys):
     server = shoal.zookeeper.server(**files.keys | keys)
     with pytest.raises(CannotStart, match=next(iter(keys))), server:
         pass
