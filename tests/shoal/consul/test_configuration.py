@@ -160,7 +160,7 @@ def test_options_win_over_files_and_later_files_over_earlier_ones(tmp_path: Path
     [
         ('{"service": {"name": "a", "prt": 1}}', "invalid config key service.prt"),
         ('{"no_such": 1}', "invalid config key no_such"),
-        ('{"limits": {"kv_max_value_size": -1}}', "limits.kv_max_value_size: less than 0"),
+        ('{"limits": {"kv_max_value_size": -1}}', "limits.kv_max_value_size: the size must not"),
         ('{"ports": {"http": 70000}}', "ports.http: invalid port: 70000"),
         ('{"performance": {"raft_multiplier": 11}}', "cannot be 11. Must be between 1 and 10"),
         ('{"advertise_addr": "[::]"}', "Advertise address cannot be 0.0.0.0, :: or [::]"),
@@ -298,7 +298,7 @@ def test_the_limit_of_values_holds_in_transactions_too(
 def test_limits_above_the_frame_size_between_servers_are_reported(tmp_path: Path) -> None:
     settings = read(tmp_path, ("a.json", '{"limits": {"txn_max_req_len": 90000000}}'))
 
-    assert settings.without_effect == ("limits.txn_max_req_len beyond 32,000,000 bytes",)
+    assert settings.without_effect == ("limits.txn_max_req_len above 32,000,000 bytes",)
 
 
 def test_an_address_template_selects_from_the_hosts_addresses(tmp_path: Path) -> None:
@@ -313,7 +313,7 @@ def test_an_address_template_selects_from_the_hosts_addresses(tmp_path: Path) ->
 
     assert (settings.bind_addr, settings.client_addr) == ("127.0.0.1", "127.0.0.1 ::1")
     assert settings.retry_join == ("consul1",)
-    assert settings.without_effect == ("retry_join by provider=aws",)
+    assert settings.without_effect == ("retry_join with provider=aws",)
 
 
 def test_initial_autopilot_settings_come_from_the_configuration_files(tmp_path: Path) -> None:

@@ -111,7 +111,7 @@ def test_a_key_is_saved_unless_it_was_changed_concurrently(
 
     put(consul, "/v1/kv/counter", b"theirs")
     chromium.ask(save)
-    show(chromium, "#/keys/counter", "The key was changed")
+    show(chromium, "#/keys/counter", "The key has changed")
     assert get(consul, "counter") == "theirs"
 
 
