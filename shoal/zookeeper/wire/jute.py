@@ -59,7 +59,7 @@ class Reader:
         size = -1 if start > len(data) else _INT.unpack_from(data, start - 4)[0]
         end = start if size < 0 else start + size
         if end > len(data):
-            raise JuteError("too short")
+            raise JuteError("the data ends inside a length-prefixed field")
         self._at = end
         return None if size < 0 else data[start:end]
 
