@@ -30,6 +30,7 @@ import msgpack
 
 from raft.entries import INDEX_MAX, NO_ENTRIES, Entries
 from raft.errors import Drop, RaftError
+from raft.frequent_messages import PACKERS, unpack_frequent
 from raft.membership.changes import ID_BYTES_MAX
 from raft.membership.configuration import Configuration
 from raft.messages import (
@@ -233,6 +234,17 @@ def encode(message: Message) -> bytes:
     >>> encode(TimeoutNow("n2", "n1", 7)).hex(" ")
     '96 01 0a a2 6e 32 a2 6e 31 07 00'
     """
+    pack = PACKERS.get(type(message))
+    if pack is None or (elements := pack(message)) is None:
+        elements = _pack_fields(message)
+    elif message.cluster_id:
+        elements.append(message.cluster_id)
+    data: bytes = msgpack.Packer().pack(elements)
+    return data
+
+
+def _pack_fields(message: Message) -> list[Any]:
+    """Return the array elements of a message of any kind."""
     layout = _LAYOUTS.get(type(message))
     if layout is None:
         raise TypeError(
@@ -248,7 +260,7 @@ def encode(message: Message) -> bytes:
         supplement = pack_supplement(NO_ENTRIES, message.configuration)
     if message.cluster_id or supplement:
         elements += (message.cluster_id, *supplement)
-    return _packed(elements)
+    return elements
 
 
 def _packed(elements: Sequence[Any]) -> bytes:
@@ -257,7 +269,7 @@ def _packed(elements: Sequence[Any]) -> bytes:
     return data
 
 
-def decode(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Message:  # noqa: C901  # hot
+def decode(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Message:
     """Decode a message.
 
     Args:
@@ -269,14 +281,18 @@ def decode(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Message:  # noq
             encoding.
     """
     elements = _unpack(data, size_max)
-    count = len(elements)
-    if count < 2:
+    if len(elements) < 2:
         raise DecodeError("malformed", "the message header is missing")
     kind = elements[1]
     if type(kind) is not int or not 0 <= kind < len(_BY_KIND):
         raise DecodeError("kind", f"unknown message kind {describe_number(kind)}")
+    return unpack_frequent(kind, elements) or _unpack_fields(kind, elements)
+
+
+def _unpack_fields(kind: int, elements: list[Any]) -> Message:
+    """Validate the array elements of a message of any known kind, and return the message."""
     make, layout = _BY_KIND[kind]
-    unpacks = layout.unpacks
+    count, unpacks = len(elements), layout.unpacks
     if count < layout.size:
         if count < layout.size_min:
             raise DecodeError(
@@ -318,7 +334,7 @@ def _complete_configurations(message: Message, supplement: Sequence[Any]) -> Non
 
 def _unpack(data: bytes, size_max: int) -> list[Any]:
     """Decode a msgpack array, check that it begins with `VERSION`, and return its elements."""
-    if not isinstance(data, (bytes, bytearray, memoryview)):
+    if type(data) is not bytes and not isinstance(data, (bytes, bytearray, memoryview)):
         raise TypeError(f"data must be bytes, not {type(data).__name__}")
     if len(data) > size_max:
         raise DecodeError(

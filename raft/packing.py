@@ -67,9 +67,10 @@ def unpack_numbers(column: bytes) -> tuple[int, ...]:
 
 def pack_strings(strings: Sequence[bytes]) -> tuple[bytes, bytes]:
     """Return byte strings, each shorter than 4 GiB, as a column of lengths and a blob."""
+    blob = b"".join(strings)  # A single string is not copied.
     if len(strings) == 1:
-        return _ONE_LENGTH(len(strings[0])), bytes(strings[0])
-    return struct.pack(f"<{len(strings)}I", *map(len, strings)), b"".join(strings)
+        return _ONE_LENGTH(len(blob)), blob
+    return struct.pack(f"<{len(strings)}I", *map(len, strings)), blob
 
 
 def unpack_strings(lengths: bytes, blob: bytes) -> tuple[bytes, ...]:
@@ -96,11 +97,13 @@ def pack_entries(entries: Entries, *, portable: bool = False) -> Columns:
     """Encode entries as columns of bytes; `portable` is passed to `Configuration.encode`."""
     runs = entries.runs
     if len(runs) == 1:
-        packed_runs = _ONE_RUN.pack(*runs[0])
+        index, term = runs[0]
+        packed_runs = _ONE_RUN.pack(index, term)
     else:
         packed_runs = pack_numbers([number for run in runs for number in run])
     marks = _pack_marks(entries.marks, portable=portable) if entries.marks else _NO_MARKS
-    return (entries.first_index, packed_runs, *pack_strings(entries.payloads), *marks)
+    lengths, blob = pack_strings(entries.payloads)
+    return (entries.first_index, packed_runs, lengths, blob) + marks  # noqa: RUF005  # hot path
 
 
 def _pack_marks(marks: Sequence[Mark], *, portable: bool) -> tuple[bytes, bytes, bytes, bytes]:
@@ -182,8 +185,8 @@ def unpack_entries(columns: Sequence[Any]) -> Entries:
         raise ValueError(
             f"the packed entries have {len(columns)} fields, expected {ENTRIES_COLUMNS}"
         )
-    first, packed_runs, lengths, blob = columns[:4]
-    marked = tuple(columns[4:])
+    first, packed_runs, lengths, blob, empty, configured, sizes, configurations = columns
+    marked = (empty, configured, sizes, configurations)
     payloads = unpack_strings(lengths, blob)
     if type(first) is not int or not 0 < first <= INDEX_MAX - len(payloads):
         raise ValueError("the first index of the packed entries is not a valid log index")
