@@ -110,6 +110,8 @@ class Command(_Request):
 
 
 Request: TypeAlias = Register | Close | Command
+#: The fields of a `Command`, in the order in which the class defines them.
+CommandFields: TypeAlias = tuple[int, int, int, bytes]
 
 
 def encode_request(request: Request) -> bytes:
@@ -141,11 +143,20 @@ def decode_request(data: bytes) -> Request:
             error message is constant because it becomes the entry's result, which must not depend
             on the replica's Python or msgpack version.
     """
+    request = read_request(data)
+    return Command(*request) if isinstance(request, tuple) else request
+
+
+def read_request(data: bytes) -> CommandFields | Register | Close:
+    """Decode a request, but return a command as a tuple, which is faster than a `Command`.
+
+    Raises:
+        ValueError: As `decode_request`.
+    """
     try:
         elements = msgpack.unpackb(data, use_list=False, max_array_len=6, max_map_len=0)
     except (ValueError, TypeError):
         raise ValueError(_MALFORMED) from None
-    request: Request
     match elements:
         case (1, 2, session, serial, acknowledged, payload):
             if not (  # Class patterns would take twice as long.
@@ -157,11 +168,10 @@ def decode_request(data: bytes) -> Request:
                 and 0 < acknowledged <= serial <= _SERIAL_MAX
             ):
                 raise ValueError(_MALFORMED)
-            request = Command(session, serial, acknowledged, payload)
+            return session, serial, acknowledged, payload
         case (1, 1, int(session)):
-            request = Close(session)
+            return Close(session)
         case (1, 0):
-            request = Register()
+            return Register()
         case _:
             raise ValueError(_MALFORMED)
-    return request

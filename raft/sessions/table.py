@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from itertools import islice
-from typing import Any, assert_never
+from typing import Any
 
 import msgpack
 
@@ -27,7 +27,7 @@ from raft.sessions.outcomes import (
     SessionExpired,
     SessionRegistered,
 )
-from raft.sessions.requests import OUTSTANDING_MAX, Close, Command, Register, decode_request
+from raft.sessions.requests import OUTSTANDING_MAX, Close, CommandFields, read_request
 
 SESSIONS_MAX = 4096
 """The default maximum number of sessions in a table, as in dragonboat."""
@@ -65,7 +65,7 @@ class Sessions:
         retained_bytes_max: Maximum total size of the retained responses. When this limit is
             exceeded, the least recently used sessions expire.
 
-    >>> from raft.sessions.requests import encode_request
+    >>> from raft.sessions.requests import Command, Register, encode_request
     >>> sessions = Sessions()
     >>> sessions.apply(5, encode_request(Register()))
     SessionRegistered(session=5, expired=())
@@ -115,7 +115,7 @@ class Sessions:
     def retained(self) -> list[tuple[int, int]]:
         """Return the session and the serial of each command whose response is still kept.
 
-        >>> from raft.sessions.requests import encode_request
+        >>> from raft.sessions.requests import Command, Register, encode_request
         >>> sessions = Sessions()
         >>> _ = sessions.apply(5, encode_request(Register()))
         >>> _ = sessions.apply(6, encode_request(Command(5, 1, 1, b"add 1")))
@@ -146,22 +146,18 @@ class Sessions:
         if index < 1 or index in self._records:
             raise ValueError(f"entry {index} was already applied, or its index is below 1")
         try:
-            request = decode_request(data)
+            request = read_request(data)
         except ValueError as error:
             return RequestMalformed(str(error))
-        match request:
-            case Command():
-                return self._command(request)
-            case Close(session):
-                if session not in self._records:
-                    return SessionExpired(session, 0)
-                self._drop(session)
-                return SessionClosed(session)
-            case Register():
-                self._records[index] = _Record(1, {})
-                return SessionRegistered(index, self._expire())
-            case _:
-                assert_never(request)
+        if isinstance(request, tuple):
+            return self._command(request)
+        if isinstance(request, Close):
+            if request.session not in self._records:
+                return SessionExpired(request.session, 0)
+            self._drop(request.session)
+            return SessionClosed(request.session)
+        self._records[index] = _Record(1, {})
+        return SessionRegistered(index, self._expire())
 
     def executed(self, response: bytes) -> tuple[int, ...]:
         """Record the response of the command that `apply` returned as `Execute`.
@@ -181,12 +177,13 @@ class Sessions:
         execute = self._executing
         if execute is None:
             raise ValueError("`executed` was called, but no command is waiting to be executed")
-        if len(response) > self._retained_bytes_max:
+        size = len(response)
+        if size > self._retained_bytes_max:
             raise ValueError(f"response must have at most {self._retained_bytes_max} bytes")
         self._executing = None
         self._records[execute.session].responses[execute.serial] = response
-        self._retained_bytes += len(response)
-        return self._expire()
+        self._retained_bytes += size
+        return self._expire() if self._retained_bytes > self._retained_bytes_max else ()
 
     # --- snapshots
 
@@ -283,15 +280,15 @@ class Sessions:
                 "`executed` first"
             )
 
-    def _command(self, command: Command) -> Outcome:
+    def _command(self, command: CommandFields) -> Outcome:
         """Drop the stored responses that `command` acknowledges, and return its outcome."""
-        session, serial = command.session, command.serial
+        session, serial, acknowledged, payload = command
         record = self._records.get(session)
         if record is None:
             return SessionExpired(session, serial)
         self._records.move_to_end(session)
-        if command.acknowledged > record.acknowledged:
-            self._acknowledge(record, command.acknowledged)
+        if acknowledged > record.acknowledged:
+            self._acknowledge(record, acknowledged)
         if serial < record.acknowledged:
             return SerialStale(session, serial)
         if serial >= record.acknowledged + self._outstanding_max:
@@ -299,7 +296,7 @@ class Sessions:
         response = record.responses.get(serial)
         if response is not None:
             return Duplicate(session, serial, response)
-        self._executing = Execute(session, serial, command.payload)
+        self._executing = Execute(session, serial, payload)
         return self._executing
 
     def _acknowledge(self, record: _Record, acknowledged: int) -> None:

@@ -133,6 +133,8 @@ class ReplicatedStateMachine:
         self._dispatched = self._applied = min(stored.applied, raft.last_index)
         self._snapshot_task: TakeSnapshot | None = None
         self._size_since_snapshot = 0
+        # The index and the size of the latest snapshot, cached because `Snapshot.size` is slow.
+        self._snapshot_index = self._snapshot_size = 0
         self._is_witness = id in raft.configuration.witnesses
         # The seed includes the last log position. If an earlier process of this server applied an
         # entry, the position has changed, so that entry's nonce is not generated again.
@@ -167,10 +169,12 @@ class ReplicatedStateMachine:
             return self._outputs.popleft()
         # Raft is polled only now, so that its messages and writes are as large as possible.
         output = self.raft.poll()
+        if output is None or type(output) is SendMessage:
+            return output
         if type(output) is EntriesCommitted:
             self._dispatched += len(output.entries.payloads)
             self._outputs.append(Apply(output.entries))
-        elif output is not None and type(output) is not SendMessage and type(output) is not Persist:
+        elif type(output) is not Persist:
             self._translate(output)
         return output
 
@@ -207,7 +211,8 @@ class ReplicatedStateMachine:
                 self.raft.stats.reject(error.reason)
                 self._outputs.append(MessageRejected("", "bytes", error.reason))
                 return
-        if type(message) in _WITH_ENTRIES and self._is_overloaded:
+        is_behind = self._dispatched - self._applied > self.settings.unapplied_max
+        if is_behind and type(message) in _WITH_ENTRIES and self._is_overloaded:
             return  # The sender retransmits, as after a lost message.
         self.raft.receive(message, now)
         self._follow_leader()
@@ -450,9 +455,10 @@ class ReplicatedStateMachine:
 
     def _clock(self, now: float) -> float:
         """Record the time of an input, and return the latest time of any input."""
-        is_usual = type(now) is float and self.now <= now <= TIME_MAX
-        self.now = now if is_usual else max(self.now, check_time(now))
-        return self.now
+        if type(now) is not float or not self.now <= now <= TIME_MAX:
+            now = max(self.now, check_time(now))
+        self.now = now
+        return now
 
     def _follow_leader(self) -> None:
         """Resend the pending entries if the leader changed during the last input to `Raft`."""
@@ -548,7 +554,9 @@ class ReplicatedStateMachine:
         self._match(entries, results, now)
         if self._snapshot_task is None:
             snapshot = self.raft.snapshot
-            index, size = (0, 0) if snapshot is None else (snapshot.index, snapshot.size)
+            if snapshot is not None and snapshot.index != self._snapshot_index:
+                self._snapshot_index, self._snapshot_size = snapshot.index, snapshot.size
+            index, size = self._snapshot_index, self._snapshot_size
             if last > index and self._snapshot_due(last - index, self._size_since_snapshot, size):
                 self._snapshot_task = TakeSnapshot(self._dispatched)
                 self._size_since_snapshot = 0
@@ -557,7 +565,8 @@ class ReplicatedStateMachine:
     def _match(self, entries: Entries, results: Iterable[object], now: float) -> None:
         proposals, commands = self._proposals, self._commands
         only_term = entries.runs[0][1] if len(entries.runs) == 1 else 0
-        for (index, entry), result in zip(entries.commands(), results, strict=True):
+        # The caller has compared the lengths, and `strict` would double the cost of `zip`.
+        for (index, entry), result in zip(entries.commands(), results):  # noqa: B905
             term = only_term or entries.term_at(index)
             if proposals and (waiting := proposals.pop((term, index), None)):
                 self._outputs.append(RequestCompleted(waiting[0], result, waiting[1]))

@@ -32,7 +32,8 @@ _TIME_MAX: Final = (1 << 63) - 1
 
 def milliseconds(now: float) -> int:
     """Convert seconds to milliseconds, clamped to the range that an entry's time field allows."""
-    return min(max(0, int(now * 1000)), _TIME_MAX)
+    time = int(now * 1000)
+    return time if 0 <= time <= _TIME_MAX else min(max(0, time), _TIME_MAX)
 
 
 def request_entry(request: bytes, milliseconds: int) -> bytes:

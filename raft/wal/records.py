@@ -24,7 +24,6 @@ package. The checksum is CRC-32 (zlib).
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from enum import IntEnum
 from struct import Struct
 from zlib import crc32
@@ -250,20 +249,17 @@ def encode_body(body: Body) -> bytes:
             marker.size,
             marker.checksum,
         )
-    return bytes(
-        msgpack.packb(
-            (
-                state.term,
-                state.voted_for,
-                state.commit,
-                state.regressed,
-                packed,
-                body.truncate_from,
-                *pack_entries(body.entries, portable=True),
-                *supplement,
-            )
-        )
+    fields = (
+        state.term,
+        state.voted_for,
+        state.commit,
+        state.regressed,
+        packed,
+        body.truncate_from,
     )
+    columns = pack_entries(body.entries, portable=True)
+    data: bytes = msgpack.Packer().pack(fields + columns + supplement)
+    return data
 
 
 def decode_body(data: bytes) -> Body:
@@ -312,19 +308,19 @@ def _check_numbers(*numbers: object) -> None:
             )
 
 
-def split_entries(entries: Entries, limit: int = SPLIT_BYTES) -> Iterable[Entries]:
-    """Split `entries` into non-empty parts of about `limit` payload bytes, and yield the parts.
+def split_entries(entries: Entries, limit: int = SPLIT_BYTES) -> list[Entries]:
+    """Split `entries` into non-empty parts of about `limit` payload bytes.
 
     If only the first parts survive a crash, the effect is as if the remaining entries had not been
     proposed yet.
     """
     if entries.size <= limit:
-        yield entries
-        return
+        return [entries]
+    parts = []
     first, size = entries.first_index, 0
     for index, payload in enumerate(entries.payloads, start=entries.first_index):
         if size and size + len(payload) > limit:
-            yield entries.between(first, index - 1)
+            parts.append(entries.between(first, index - 1))
             first, size = index, 0
         size += len(payload)
-    yield entries.between(first, entries.last_index)
+    return [*parts, entries.between(first, entries.last_index)]

@@ -78,6 +78,8 @@ class WalStorage:
         self._obsolete = [name for name in snapshot_names(disk.names()) if name != self._snapshot]
         # Number of watermarks in their file.
         self._watermarks = 0
+        # The file that records are appended to.
+        self._segment_name = ""
         self._writer = WalWriter(self.recovered, log_id=log_id, segment_bytes=segment_bytes)
         self._sync_recovered()
         self._begin_segment()
@@ -110,7 +112,7 @@ class WalStorage:
         disk, writer = self._disk, self._writer
         if writer.is_full:
             self._begin_segment()
-        name, records = segment_name(writer.segment), []
+        name, records = self._segment_name, []
         for persist in persists:
             if persist.snapshot is not None:
                 self._keep(persist.snapshot.data)
@@ -152,7 +154,7 @@ class WalStorage:
         """Create and sync a new segment (rule 1 of `raft.wal`)."""
         disk, writer = self._disk, self._writer
         data = writer.begin_segment()
-        name = segment_name(writer.segment)
+        name = self._segment_name = segment_name(writer.segment)
         disk.append(name, data)
         disk.sync(name)
         disk.sync_directory()

@@ -31,6 +31,8 @@ from raft.wal.watermark import encode_watermark
 SEGMENT_BYTES: Final = 64 * 2**20
 """Default size at which a segment is full, as in etcd."""
 
+_PERSIST: Final = RecordKind.PERSIST
+
 
 class WalWriter:
     """Turns `Persist`s into bytes to append.
@@ -116,28 +118,22 @@ class WalWriter:
         self._check_begun()
         if persist.snapshot is not None and marker is None:
             marker = SnapshotMarker.of(persist.snapshot)
-        bodies = []
-        truncate_from, snapshot = persist.truncate_from, marker
-        for part in split_entries(persist.entries):
-            body = Body(_until(persist.hard_state, part), snapshot, truncate_from, part)
-            bodies.append(encode_body(body))
-            truncate_from, snapshot = 0, None
-        if max(map(len, bodies)) > BODY_BYTES_MAX:
-            raise ValueError(f"an entry is larger than the limit of {BODY_BYTES_MAX} bytes")
-        records = [self._record(RecordKind.PERSIST, encoded) for encoded in bodies]
+        entries, records = persist.entries, []
+        for body in _encode_bodies(persist, marker):
+            records.append(self._record(_PERSIST, body))  # noqa: PERF401  # hot path
         self._hard_state = persist.hard_state
-        if marker is not None or persist.entries.marks:
-            self._record_voters(marker, persist.entries)
+        if marker is not None or entries.marks:
+            self._record_voters(marker, entries)
         if persist.truncate_from:
             self._last_index = min(self._last_index, persist.truncate_from - 1)
         if marker is not None:
             self._snapshot = marker
             self._snapshots_pending.append((self.last_number, marker.index))
-        if persist.entries:
-            largest = max(self._segments[self.segment], persist.entries.last_index)
-            self._segments[self.segment] = largest
-            self._last_index = persist.entries.last_index
-        return records[0] if len(records) == 1 else b"".join(records)
+        if entries.payloads:
+            self._last_index = entries.last_index
+            if self._last_index > self._segments[self.segment]:  # noqa: PLR1730  # hot path
+                self._segments[self.segment] = self._last_index
+        return b"".join(records)
 
     def mark(self) -> bytes:
         """Return a record without a body, which states how far the log is durable.
@@ -165,7 +161,8 @@ class WalWriter:
         """
         if number > self.last_number:
             raise ValueError(f"record {number} has not been written yet")
-        self.durable = max(self.durable, number)
+        if number > self.durable:  # noqa: PLR1730  # hot path
+            self.durable = number
         while self._snapshots_pending and self._snapshots_pending[0][0] <= number:
             self._durable_snapshot_index = self._snapshots_pending.pop(0)[1]
 
@@ -219,8 +216,22 @@ class WalWriter:
         return record
 
 
-def _until(state: HardState, part: Entries) -> HardState:
-    """Return `state` with its commit index capped at the last index of the entries `part`."""
-    if not part or state.commit <= part.last_index:
-        return state
-    return HardState(state.term, state.voted_for, part.last_index, state.regressed)
+def _encode_bodies(persist: Persist, marker: SnapshotMarker | None) -> list[bytes]:
+    """Return the bodies of the records that store `persist`.
+
+    The commit index in each body is capped at the last index of that body's entries.
+
+    Raises:
+        ValueError: An entry is too large.
+    """
+    bodies, truncate_from = [], persist.truncate_from
+    for part in split_entries(persist.entries):
+        state = persist.hard_state
+        if part.payloads and state.commit >= part.first_index + len(part.payloads):
+            state = HardState(state.term, state.voted_for, part.last_index, state.regressed)
+        body = encode_body(Body(state, marker, truncate_from, part))
+        if len(body) > BODY_BYTES_MAX:
+            raise ValueError(f"an entry is larger than the limit of {BODY_BYTES_MAX} bytes")
+        bodies.append(body)
+        truncate_from, marker = 0, None
+    return bodies
