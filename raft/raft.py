@@ -252,14 +252,13 @@ class Raft:
         queue = self._queue
         while queue:
             output: Any = queue.popleft()
-            if type(output) is tuple:
-                build, argument = output
-                output = build(argument)
-                if output is None:
-                    continue
-            if type(output) is SendMessage:
-                output.message.cluster_id = self._core.cluster_id
-            return output  # type: ignore[no-any-return]
+            if type(output) is not tuple:
+                if type(output) is SendMessage:
+                    output.message.cluster_id = self._core.cluster_id
+                return output  # type: ignore[no-any-return]
+            build, argument = output
+            if (output := build(argument)) is not None:
+                return output  # type: ignore[no-any-return]
         return None
 
     def next_timeout(self) -> float | None:
@@ -268,8 +267,7 @@ class Raft:
 
     def handle_timeout(self, now: float) -> None:
         """Fire the timers that are due at `now`; an early call has no effect."""
-        self._core.clock(now)
-        self._server.handle_timeout()
+        self._server.handle_timeout(now)
 
     # --- inputs from network and disk --------------------------------------------------------
 

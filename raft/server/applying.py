@@ -121,8 +121,7 @@ class Applying:
         # Entries after this one go into a new batch, after ConfigurationChanged.
         self._open = None
         previous = core.configuration
-        core.configuration = configuration
-        core.configuration_index = index
+        core.configure(index, configuration)
         core.cluster_id = configuration.cluster_id or core.cluster_id
         core.emit(ConfigurationChanged(configuration, previous, index, context))
         self._switched(previous)

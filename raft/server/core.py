@@ -4,7 +4,8 @@ This module holds the output queue, the time and the current leader, but no prot
 
 The queue holds outputs and intents. An intent is a function and its argument. `poll` calls the
 function, which builds the output from the current state, or returns None if the output is no longer
-needed.
+needed. An intent that builds a message sets the message's cluster ID. For a queued message, `poll`
+sets the cluster ID.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, TypeAlias
 
-from raft.arguments import Time, check_time
+from raft.arguments import TIME_MAX, Time, check_time
 from raft.config import Config
 from raft.membership.configuration import Configuration
 from raft.messages import Message
@@ -45,6 +46,7 @@ class Core:
             `commit`.
         configuration: The configuration as of `applied`, which determines the voters and followers.
         configuration_index: Index of the entry that contains `configuration`.
+        is_electable: Whether `configuration` allows this server to be the leader.
         cluster_id: The ID of this server's cluster, or "" while it is unknown.
         streaming: Whether snapshots from leaders are written to files.
         nonce: A random number that is generated each time the server starts.
@@ -73,6 +75,7 @@ class Core:
         self.applied = 0
         self.configuration = Configuration()
         self.configuration_index = 0
+        self.is_electable = False
         self.cluster_id = ""
         self.nonce = 0
         self.streaming = False
@@ -103,8 +106,9 @@ class Core:
         Raises:
             ValueError, TypeError: `now` is out of range, or is not a number.
         """
-        time = check_time(now)
-        if time > self.now:  # noqa: PLR1730  # hot
+        if type(now) is float and self.now < now <= TIME_MAX:
+            self.now = now  # The common case.
+        elif (time := check_time(now)) > self.now:
             self.now = time
 
     def emit(self, output: Output) -> None:
@@ -132,6 +136,12 @@ class Core:
         """Return a new request number, which is very likely unique across restarts too."""
         self._number += 1
         return self._number
+
+    def configure(self, index: int, configuration: Configuration) -> None:
+        """Make `configuration`, whose entry is at `index`, the current configuration."""
+        self.configuration = configuration
+        self.configuration_index = index
+        self.is_electable = configuration.is_electable(self.id)
 
     def configuration_at(self, index: int) -> tuple[int, Configuration]:
         """Return the last configuration at or before `index`, as (log index, configuration).

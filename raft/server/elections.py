@@ -177,7 +177,7 @@ class Elections:
         """Whether this server may campaign: it is electable, and its log has not regressed."""
         core = self._core
         return (
-            core.configuration.is_electable(core.id)
+            core.is_electable
             and core.term < TERM_MAX
             and not core.regressed
             and self._durability.snapshot_due is None
@@ -190,7 +190,10 @@ class Elections:
             return None
         # Use `leader_heard_at` even if the leader is now unknown, so that the deadline never moves
         # backwards.
-        return max(self._waiting_since, core.leader_heard_at) + self._timeout
+        since = self._waiting_since
+        if core.leader_heard_at > since:  # noqa: PLR1730  # hot path
+            since = core.leader_heard_at
+        return since + self._timeout
 
     def handle_timeout(self) -> None:
         """Campaign if the election timeout has elapsed."""

@@ -62,7 +62,7 @@ class Leader:
         self._durability = durability
         self._transfer = transfer
         self._step_down = step_down
-        self.replication = Replication(core, durability, applying, self._on_caught_up)
+        self.replication = Replication(core, durability, applying, transfer)
         self._heartbeat_due = core.now + core.config.heartbeat_interval
         self._quorum_due = core.now + core.config.election_timeout
         self.rounds = Rounds(core, self.replication, confirmed)
@@ -238,7 +238,8 @@ class Leader:
             peer.heard_at = self._core.now
             if message.round == 0 or message.round > peer.round:
                 peer.priority = message.priority
-                self.replication.set_regressed(peer, is_regressed=message.regressed)
+                if message.regressed != peer.is_regressed:
+                    self.replication.set_regressed(peer, is_regressed=message.regressed)
             self.replication.on_heartbeat_response(peer, message.round)
             self.rounds.answered()
 
@@ -249,7 +250,8 @@ class Leader:
         if self._core.quiescent:
             return None
         due = self._heartbeat_due
-        return min(due, self._quorum_due) if self._core.config.check_quorum else due
+        is_quorum_first = self._quorum_due < due and self._core.config.check_quorum
+        return self._quorum_due if is_quorum_first else due
 
     def handle_timeout(self) -> None:
         """Fire the timers that are due."""
@@ -300,7 +302,7 @@ class Leader:
         self.rounds.end_leases()
         peer = self.replication.peers[to]
         if peer.match == core.log.last_index:
-            self._on_caught_up(peer)
+            self.replication.hand_over(peer)
         else:
             peer.probe_due = True
             self.replication.nudge(peer)
@@ -315,11 +317,6 @@ class Leader:
         if reachable:
             self._ask_to_take_over(reachable)
         self._step_down(cause)
-
-    def _on_caught_up(self, peer: Progress) -> None:
-        """Ask the transferee to campaign once it has all entries."""
-        if peer.id == self._transfer.to:
-            self._core.send(TimeoutNow(peer.id, self._core.id, self._core.term, peer.match))
 
     # --- quiescence
 

@@ -123,7 +123,8 @@ class Reads:
         """
         core = self._core
         assert core.leader is not None
-        return ReadIndex(core.leader, core.id, 0 if core.regressed else core.term, number)
+        term = 0 if core.regressed else core.term
+        return ReadIndex(core.leader, core.id, term, number, cluster_id=core.cluster_id)
 
     def _finish(self, number: int) -> bool:
         """Remove a finished read; return whether the read was pending."""

@@ -13,7 +13,6 @@ raft.go for the handling of each response.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 
 from raft.config import Config
 from raft.entries import NO_ENTRIES, Entries
@@ -25,6 +24,7 @@ from raft.messages import (
     HeartbeatResponse,
     InstallSnapshot,
     InstallSnapshotResponse,
+    TimeoutNow,
 )
 from raft.outputs import FollowerRegressed, SendMessage, SnapshotChunkRequested
 from raft.server.applying import Applying
@@ -33,6 +33,7 @@ from raft.server.durability import Durability
 from raft.server.message_size import trim_entries
 from raft.server.progress import PROBE, REPLICATE, SNAPSHOT, Progress
 from raft.server.snapshot_sending import SnapshotSending
+from raft.server.transfer import Transfer
 from raft.stored import SnapshotFile
 
 
@@ -48,23 +49,19 @@ class Replication:
         core: The state that all components share.
         durability: Tracks how much of the local log is durable.
         applying: Notified of the commit index.
-        caught_up: Called when a follower acknowledged the leader's last entry.
+        transfer: Tracks a pending leadership transfer.
 
     Attributes:
         peers: The progress of every other member, sorted by ID.
     """
 
     def __init__(
-        self,
-        core: Core,
-        durability: Durability,
-        applying: Applying,
-        caught_up: Callable[[Progress], None],
+        self, core: Core, durability: Durability, applying: Applying, transfer: Transfer
     ) -> None:
         self._core = core
         self._durability = durability
         self._applying = applying
-        self._caught_up = caught_up
+        self._transfer = transfer
         self._render = self._render_next
         self.peers: dict[str, Progress] = {}
         # Members that the current configuration removed, and that were not yet notified.
@@ -123,9 +120,10 @@ class Replication:
 
     def quorum_round(self) -> int:
         """Return the latest round of heartbeats that a quorum has acknowledged."""
-        return quorum_reached(
-            [peer.round for peer in self._voters], [peer.round for peer in self._outgoing]
-        )
+        rounds = [peer.round for peer in self._voters]
+        if self._outgoing:
+            return quorum_reached(rounds, [peer.round for peer in self._outgoing])
+        return quorum_reached(rounds)
 
     def quorum_heard_at(self) -> float:
         """Return the time of the last contact with a quorum, in seconds."""
@@ -148,6 +146,19 @@ class Replication:
                 if peer.sent_commit < peer.match:
                     self.nudge(peer)
 
+    def on_persisted(self) -> None:
+        """Try to commit, because more of the leader's own entries are durable.
+
+        With several voters, every quorum includes a follower. Nothing can be committed then unless
+        a follower has acknowledged an uncommitted entry.
+        """
+        commit, may_commit = self._core.commit, len(self._voters) == 1
+        for peer in self.peers.values():
+            if peer.match > commit:
+                may_commit = True
+        if may_commit:
+            self.try_commit()
+
     # --- sending
 
     def nudge(self, peer: Progress) -> None:
@@ -169,17 +180,17 @@ class Replication:
         if peer.gone:
             return None
         core = self._core
+        has_entries = peer.next <= core.log.last_index
         if peer.round_due:
             round_due, peer.round_due = peer.round_due, 0
-            if peer.next <= core.log.last_index or peer.probe_due or peer.state is not REPLICATE:
+            if has_entries or peer.probe_due or peer.state is not REPLICATE:
                 core.outputs.appendleft(peer.intent)
             else:
                 peer.queued = False  # There is nothing to send but the heartbeat.
             return SendMessage(self.heartbeat(peer, round_due))
         message: AppendEntries | InstallSnapshot | None
         if peer.state is REPLICATE:
-            is_new = peer.next <= core.log.last_index or peer.probe_due
-            message = self._next_entries(peer) if is_new else None
+            message = self._next_entries(peer) if has_entries or peer.probe_due else None
         elif peer.state is PROBE:
             message = self._next_probe(peer)
         else:
@@ -193,9 +204,18 @@ class Replication:
             core.outputs.appendleft(peer.intent)
         else:
             peer.queued = False
-        if type(message) is InstallSnapshot and peer.sending.file is not None:
+        if type(message) is InstallSnapshot:
+            return self._chunk_output(peer, message)
+        return SendMessage(message)
+
+    def _chunk_output(
+        self, peer: Progress, message: InstallSnapshot
+    ) -> SendMessage | SnapshotChunkRequested:
+        """Return the output that sends `message`, or that requests its chunk from a file."""
+        if peer.sending.file is not None:
             size = peer.sending.sent - message.offset
             return SnapshotChunkRequested(peer.sending.file, message.offset, size, message)
+        message.cluster_id = self._core.cluster_id
         return SendMessage(message)
 
     def flush(self, peer: Progress) -> None:
@@ -214,7 +234,9 @@ class Replication:
             commit = peer.match
         if commit > peer.sent_commit:  # noqa: PLR1730  # hot path
             peer.sent_commit = commit
-        return Heartbeat(peer.id, core.id, core.term, commit, peer.match, round_due)
+        return Heartbeat(
+            peer.id, core.id, core.term, commit, peer.match, round_due, False, core.cluster_id
+        )
 
     def _next_entries(self, peer: Progress) -> AppendEntries | InstallSnapshot | None:
         """Return the next message in REPLICATE, or None if there is nothing that may be sent."""
@@ -227,7 +249,7 @@ class Replication:
         ):
             if first <= log.base_index:
                 return self._begin_snapshot(peer)
-            entries = self._next_batch(peer)
+            entries = log.entries(first, last) if first == last else self._next_batch(peer)
             message = self._append_message(peer, entries)
             peer.sent(first + len(entries.payloads) - 1, entries.size)
             return message
@@ -256,8 +278,6 @@ class Replication:
         """Return the follower's next entries: as many as fit one message, and at least one."""
         core = self._core
         log, size_max = core.log, core.config.append_size_max
-        if peer.next == log.last_index:
-            return log.entries(peer.next, peer.next)
         entries = log.entries_within(
             peer.next, log.last_index, core.config.append_entries_max, size_max
         )
@@ -279,7 +299,9 @@ class Replication:
             peer.sent_commit = known
         if peer.is_witness:
             entries = entries.without_payloads()
-        return AppendEntries(peer.id, core.id, core.term, prev, prev_term, entries, commit)
+        return AppendEntries(
+            peer.id, core.id, core.term, prev, prev_term, entries, commit, core.cluster_id
+        )
 
     # --- snapshots
 
@@ -374,8 +396,13 @@ class Replication:
             peer.next <= last or (peer.sent_commit < core.commit and peer.sent_commit < peer.match)
         ):
             self.nudge(peer)
-        if peer.match == last:
-            self._caught_up(peer)
+        if peer.id == self._transfer.to and peer.match == last:
+            self.hand_over(peer)
+
+    def hand_over(self, transferee: Progress) -> None:
+        """Ask the transferee, which has all entries, to campaign immediately."""
+        core = self._core
+        core.send(TimeoutNow(transferee.id, core.id, core.term, transferee.match))
 
     def _leave_state(self, peer: Progress, index: int) -> None:
         """Enter REPLICATE if the follower accepted the probe or needs no more snapshot chunks.
@@ -440,7 +467,8 @@ class Replication:
 
     def on_heartbeat_response(self, peer: Progress, round_heard: int) -> None:
         """Record the acknowledged heartbeat round, and retry sending if the follower lags."""
-        peer.round = max(peer.round, round_heard)
+        if round_heard > peer.round:  # noqa: PLR1730  # hot path
+            peer.round = round_heard
         if peer.state is SNAPSHOT:
             if peer.sending.retry(self._core.now):
                 self.nudge(peer)

@@ -46,7 +46,8 @@ def restore(core: Core, stored: Stored) -> LogRegression | None:
     last = core.log.last_index
     core.applied = min(max(stored.applied, covered), last)
     core.commit = min(max(state.commit, core.applied), last)
-    core.configuration_index, core.configuration = core.configuration_at(core.applied)
+    index, configuration = core.configuration_at(core.applied)
+    core.configure(index, configuration)
     core.cluster_id = _committed_cluster_id(core)
     expected = max(state.commit, stored.applied)
     return LogRegression(last, expected) if expected > last else None

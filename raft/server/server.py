@@ -128,15 +128,19 @@ class Server:
                     due = time
         return due
 
-    def handle_timeout(self) -> None:
-        """Fire the timers that are due."""
-        self.transfer.handle_timeout()
+    def handle_timeout(self, now: Time) -> None:
+        """Fire the timers that are due at `now`."""
+        self.core.clock(now)
+        if self.transfer.to is not None:
+            self.transfer.handle_timeout()
         if self.leader is not None:
             self.leader.handle_timeout()
         else:
             self.elections.handle_timeout()
-        self.reads.handle_timeout()
-        self.forwarding.handle_timeout()
+        if self.reads.pending:
+            self.reads.handle_timeout()
+        if self.forwarding.batches:
+            self.forwarding.handle_timeout()
 
     def persisted(self, seq: Any, now: Time) -> None:
         """Resume the work that was waiting for a write.
@@ -150,7 +154,7 @@ class Server:
             self.retention.track(is_restoring=True)
             self.applying.installed(snapshot)
         if self.leader is not None and durability.index > core.commit:
-            self.leader.replication.try_commit()
+            self.leader.replication.on_persisted()
         durability.release()
         if core.commit > core.applied:
             self.applying.apply()

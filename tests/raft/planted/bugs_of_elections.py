@@ -239,7 +239,7 @@ BUGS = (
         (
             Edit(
                 _ELECTIONS + "is_promotable",
-                "core.configuration.is_electable(core.id)",
+                "core.is_electable",
                 "core.id in core.configuration.members",
             ),
         ),
