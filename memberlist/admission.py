@@ -10,6 +10,7 @@ import ipaddress
 from collections.abc import Callable
 
 from memberlist.config import META_SIZE_MAX, Config
+from memberlist.dissemination import Dissemination
 from memberlist.members import MemberTable
 from memberlist.node import Node, is_valid_name
 
@@ -21,7 +22,7 @@ class Admission:
         self,
         config: Config,
         table: MemberTable,
-        fits_probe: Callable[[str], bool],
+        news: Dissemination,
         accept: Callable[[Node], bool],
     ) -> None:
         """Initialise the rules.
@@ -29,19 +30,19 @@ class Admission:
         Args:
             config: The member's configuration.
             table: The member table.
-            fits_probe: Returns whether a ping to the member with the given name fits in a packet.
+            news: Decides whether a ping to a member fits in a packet.
             accept: The application's filter, which returns False to reject a member.
         """
         self._members_max = config.members_max
         self._by_name = not table.own.ip  # A member never changes its kind of transport.
-        self._fits_probe = fits_probe
+        self._fits_probe = news.fits_probe
+        self._short_name_max = news.short_name_max
         self._accept = accept
         networks = config.allowed_networks
-        self._networks = (
-            None if networks is None else tuple(ipaddress.ip_network(text) for text in networks)
-        )
+        self._networks = tuple(ipaddress.ip_network(text) for text in networks or ())
+        self._checks_host = self._by_name or networks is not None
 
-    def refusal(self, node: Node, known: Node | None, members: int) -> str | None:
+    def refusal(self, node: Node, known: Node | None, members: int) -> str | None:  # noqa: PLR0911
         """Return why a record is rejected, or None.
 
         Args:
@@ -55,24 +56,20 @@ class Admission:
             return "bad-versions"
         if len(node.meta) > META_SIZE_MAX:
             return "meta-too-large"
-        if (known is None or known.address != node.address) and (
-            reason := self._refusal_of_address(node)
-        ):
-            return reason
+        if known is None or known.address != node.address:
+            if not self._by_name and not 0 < node.address[1] < 65536:
+                return "bad-address"
+            if self._checks_host and (reason := self._refusal_of_host(node)):
+                return reason
         if known is None:
             if members >= self._members_max:
                 return "table-full"
-            if not self._fits_probe(node.name):
+            if len(node.name) > self._short_name_max and not self._fits_probe(node.name):
                 return "name-too-large"
         return None if self._accept(node) else "not-accepted"
 
-    def _refusal_of_address(self, node: Node) -> str | None:
+    def _refusal_of_host(self, node: Node) -> str | None:
         if self._by_name:
             return "bad-address" if node.ip or not is_valid_name(node.name) else None
-        if not 0 < node.address[1] < 65536:
-            return "bad-address"
-        if self._networks is not None:
-            ip = ipaddress.ip_address(node.address[0])
-            if not any(ip in network for network in self._networks):
-                return "address-not-allowed"
-        return None
+        ip = ipaddress.ip_address(node.address[0])
+        return None if any(ip in network for network in self._networks) else "address-not-allowed"

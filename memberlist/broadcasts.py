@@ -112,15 +112,15 @@ class BroadcastQueue:
     def add_all(self, broadcasts: list[Broadcast]) -> None:
         """Queue broadcasts whose keys are not in the queue yet."""
         keyed, tier = self._keyed, self._tiers[0]
+        buckets = tier.buckets
         for broadcast in broadcasts:
             if broadcast.key is not None:
                 keyed[broadcast.key] = broadcast
             size = len(broadcast.message)
-            bucket = tier.buckets.get(size)
-            if bucket is None:
-                tier.push_all(size, [broadcast])
+            if size in buckets:
+                buckets[size].append(broadcast)
             else:
-                bucket.append(broadcast)
+                tier.push_all(size, [broadcast])
         self.count += len(broadcasts)
 
     def holds(self, key: str) -> bool:

@@ -58,6 +58,8 @@ class Dissemination:
         self.message_size_max = self.room - COMPOUND_OVERHEAD - COMPOUND_PART_OVERHEAD
         # The maximum size in bytes of a name that fits in a ping together with the local name.
         self._name_size_max = self.message_size_max - PROBE_SIZE - len(core.name.encode())
+        # A name with this many characters always fits, because a character has at most four bytes.
+        self.short_name_max = self._name_size_max // 4
         self._membership = BroadcastQueue()
         # The application's queues by priority. Invariant: `_priorities` is in descending order.
         self._user: dict[int, OrderedQueue] = {}
@@ -74,8 +76,7 @@ class Dissemination:
 
     def fits_probe(self, name: str) -> bool:
         """Return whether a ping from this member to the member `name` fits in a packet."""
-        limit = self._name_size_max  # A character takes four bytes at most.
-        return 4 * len(name) <= limit or len(name.encode("utf-8", "surrogateescape")) <= limit
+        return len(name.encode("utf-8", "surrogateescape")) <= self._name_size_max
 
     # --- single packets ----------------------------------------------------------------------
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from itertools import islice
+from itertools import groupby, islice
 from operator import attrgetter
 from random import Random
 from typing import Final
@@ -23,6 +23,7 @@ from memberlist.rosters import OwnNames, Records, Roster, SharedNames, common_di
 _SHARED_FROM: Final = 1024
 #: Returns the name of a record; used as a sort key.
 _name: Final = attrgetter("name")
+_kind: Final = attrgetter("versions", "state")
 
 
 class MemberTable:
@@ -135,7 +136,7 @@ class MemberTable:
 
     def add(self, nodes: Sequence[Node]) -> None:
         """Insert the records of members that are not in the table."""
-        records, gone, kinds, queue = self._records, self._gone, self._kinds, self._rotation.append
+        records, gone, queue = self._records, self._gone, self._rotation.append
         for node in nodes:
             name = node.name
             records[name] = node
@@ -143,7 +144,8 @@ class MemberTable:
                 gone.discard(name)
             else:
                 queue(name)
-            kinds[node.versions, node.state is ALIVE] += 1
+        for (versions, state), alike in groupby(map(_kind, nodes)):
+            self._kinds[versions, state is ALIVE] += len(list(alike))
         self._size += len(nodes)
 
     def _uncount(self, node: Node) -> None:

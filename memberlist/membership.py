@@ -107,7 +107,7 @@ class Membership:
         self._table = table
         self._get = table.get
         self._news = news
-        self._refusal = Admission(core.config, table, news.fits_probe, accept).refusal
+        self._refusal = Admission(core.config, table, news, accept).refusal
         self._accept_merge = accept_merge
         self._ask = ask
         self._forgotten = forgotten
@@ -678,7 +678,7 @@ class Membership:
         """Return why `state` is rejected, or None; `news` is its new and changed records."""
         alive = {node.versions for node in news if node.state is ALIVE}
         # Keep the order, because the reason names the first incompatible version.
-        everyone = dict.fromkeys(node.versions for node in news)
+        everyone: dict[bytes, None] = {node.versions: None for node in news}
         for versions, is_alive in self._table.versions.items():
             everyone[versions] = None
             if is_alive:

@@ -26,12 +26,11 @@ from collections.abc import Callable
 from functools import lru_cache
 from operator import itemgetter
 from struct import Struct
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from memberlist.errors import DecodeError
 from memberlist.node import (
     ALIVE,
-    LEFT,
     NAME_SIZE_MAX,
     Address,
     Node,
@@ -39,7 +38,6 @@ from memberlist.node import (
     pack_host,
     pack_ip,
     unpack_ip,
-    unpack_ipv4,
 )
 from memberlist.wire.dialect import (
     NIL,
@@ -55,6 +53,7 @@ from memberlist.wire.dialect import (
     take_text,
     take_uint,
 )
+from memberlist.wire.entries import read_canonical_entries
 from memberlist.wire.lzw import compress, decompress
 from memberlist.wire.memo import MEMO_SIZE, Memo
 from memberlist.wire.messages import (
@@ -358,85 +357,49 @@ def decode_node_state(entry: bytes) -> Node:
         DecodeError: `malformed` if the entry is not exactly one map; `bad-state`; or a reason of
             `node_from_fields`.
     """
-    if entry.startswith(NODE_STATE_PREFIX):
-        return decode_ordered_node_state(entry[len(NODE_STATE_PREFIX) :])
-    return _state_of(decode_fields(entry, exact=True))
+    if not entry.startswith(NODE_STATE_PREFIX):
+        return _state_of(decode_fields(entry, exact=True))
+    rest = entry[len(NODE_STATE_PREFIX) :]
+    return (
+        known_node_states.get(rest)
+        or decode_canonical_node_states([rest])[0]
+        or decode_other_node_state(rest)
+    )
 
 
-def decode_ordered_node_state(rest: bytes) -> Node:
-    """Decode the entry `NODE_STATE_PREFIX + rest`; equal bytes return the same cached object.
+def decode_canonical_node_states(pieces: list[bytes]) -> list[Node | None]:
+    """Decode the push/pull entries that are cached or have the canonical layout.
+
+    Args:
+        pieces: The entries, each without `NODE_STATE_PREFIX`.
+
+    Returns:
+        The record of each entry, or None for an entry that needs `decode_other_node_state`.
+    """
+    cached = known_node_states.get_all(pieces)
+    if all(cached):
+        return cached
+    missing = [rest for rest, node in zip(pieces, cached, strict=True) if node is None]
+    nodes = read_canonical_entries(missing)
+    # The entry and the alive message of a member share one record.
+    alive: dict[Any, Any] = {node.wire: node for node in nodes.values() if node.state is ALIVE}
+    if not _gossip.recent.keys().isdisjoint(alive):
+        alive = {wire: _gossip.recent.get(wire, node) for wire, node in alive.items()}
+        nodes |= {rest: alive[node.wire] for rest, node in nodes.items() if node.state is ALIVE}
+    _gossip.put_all(alive)
+    known_node_states.put_all(nodes)
+    return list(map(nodes.get, pieces, cached))
+
+
+def decode_other_node_state(rest: bytes) -> Node:
+    """Decode and cache the entry `NODE_STATE_PREFIX + rest`, whatever its layout is.
 
     Raises:
         DecodeError: As `decode_node_state`.
     """
-    node = known_node_states.get(rest)
-    if node is None:
-        node = _usual_state(rest) or _state_of(decode_fields(NODE_STATE_PREFIX + rest, exact=True))
-        known_node_states.put(rest, node)
+    node = _state_of(decode_fields(NODE_STATE_PREFIX + rest, exact=True))
+    known_node_states.put(rest, node)
     return node
-
-
-def _usual_state(rest: bytes) -> Node | None:
-    """Decode an entry in the common canonical layout; return None for any other layout.
-
-    The layout has an IPv4 address, an incarnation below 128 and a name of less than 32 bytes. The
-    function also builds the member's alive message from the entry's bytes, because that message is
-    gossiped if the member is new.
-    """
-    name_end = len(rest) - _STATE_TAIL_SIZE
-    tail = _read_state_tail(rest[-_STATE_TAIL_SIZE:])
-    incarnation = _INCARNATIONS.get(rest[5:23])
-    if tail is None or incarnation is None:
-        return None
-    # Metadata is nil, a fixraw or a raw16, whichever is the shortest.
-    size, meta_at, size_min = _SHORT_SIZES.get(rest[23], -1), 24, 0
-    if rest[23] == 0xDA:
-        size, meta_at, size_min = rest[24] << 8 | rest[25], 26, 32
-    meta_end = meta_at + size
-    name_at = meta_end + 6
-    if (
-        size < size_min
-        or rest[0] != 0xA4
-        or rest[meta_end : name_at - 1] != b"\xa4Name"
-        or not 0 < name_end - name_at < 32
-        or name_end - name_at != rest[name_at - 1] - 0xA0
-    ):
-        return None
-    port, state, versions = tail
-    name_and_port = rest[name_at - 1 : name_end + 8]
-    wire = b"".join((b"\x04\x86\xa4Addr", rest[:meta_end], b"\xa4Node", name_and_port, rest[-11:]))
-    known = _gossip.recent.get(wire) if state is ALIVE else None
-    if type(known) is Node:
-        return known
-    name = rest[name_at:name_end].decode("utf-8", "surrogateescape")
-    ip = rest[1:5]
-    address = (unpack_ipv4(ip), port)
-    node = Node(name, address, rest[meta_at:meta_end], versions, incarnation, state, ip)
-    node.wire = wire
-    if state is ALIVE:
-        _gossip.put(wire, node)
-    return node
-
-
-#: One-byte incarnations, keyed by their encoding together with the adjacent keys.
-_INCARNATIONS: Final = {b"\xabIncarnation%c\xa4Meta" % value: value for value in range(128)}
-#: Maps the first byte of nil or a fixraw to the metadata's size. Empty metadata is encoded as nil.
-_SHORT_SIZES: Final = {0xC0: 0} | {0xA0 + size: size for size in range(1, 32)}
-#: The fields after the name: the port, the state and the versions, each with its key.
-_STATE_TAIL: Final = Struct(">6sH6sB5s6s")
-_STATE_TAIL_SIZE: Final = _STATE_TAIL.size
-
-
-@lru_cache(maxsize=MEMO_SIZE)
-def _read_state_tail(tail: bytes) -> tuple[int, NodeState, bytes] | None:
-    """Return the port, the state and the versions at the end of a canonically encoded entry."""
-    if len(tail) != _STATE_TAIL_SIZE:
-        return None
-    port_key, port, state_key, state, versions_key, versions = _STATE_TAIL.unpack(tail)
-    keys = (port_key, state_key, versions_key)
-    if keys != (b"\xa4Port\xcd", b"\xa5State", b"\xa3Vsn\xa6") or port < 256 or state > LEFT:
-        return None
-    return port, _STATES[state], versions
 
 
 def _state_of(fields: Fields) -> Node:

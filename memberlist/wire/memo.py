@@ -39,6 +39,22 @@ class Memo(Generic[Value]):
                 self.put(key, value)
         return value
 
+    def get_all(self, keys: list[bytes]) -> list[Value | None]:
+        """Return the cached value for each key, or None."""
+        values = list(map(self.recent.get, keys))
+        if all(values) or not self._older or self._older.keys().isdisjoint(keys):
+            return values
+        return list(map(self.get, keys))
+
+    def put_all(self, values: dict[bytes, Value]) -> None:
+        """Cache several values, as `put` does."""
+        has_room = len(self.recent) + len(values) <= self._size
+        if has_room and max(map(len, values), default=0) <= MEMO_KEY_SIZE_MAX:
+            self.recent.update(values)
+        else:
+            for key, value in values.items():
+                self.put(key, value)
+
     def put(self, key: bytes, value: Value) -> None:
         """Cache a value, unless its key is longer than `MEMO_KEY_SIZE_MAX` bytes."""
         if len(key) <= MEMO_KEY_SIZE_MAX:

@@ -26,14 +26,14 @@ from memberlist.node import Node
 from memberlist.wire.codec import (
     NODE_STATE_PREFIX,
     decode_ack,
+    decode_canonical_node_states,
     decode_compressed,
     decode_error,
     decode_node_state,
-    decode_ordered_node_state,
+    decode_other_node_state,
     decode_ping,
     encode_compressed,
     encode_node_state,
-    known_node_states,
 )
 from memberlist.wire.dialect import (
     INT_MAX,
@@ -354,7 +354,7 @@ class StreamDecoder:
             return
         pieces.pop()
         read = len(pieces)
-        known = list(map(known_node_states.recent.get, pieces))
+        known = decode_canonical_node_states(pieces)
         if all(known):
             self._nodes += cast("list[Node]", known)
         else:
@@ -365,7 +365,7 @@ class StreamDecoder:
         self._spend(size)
 
     def _read_pieces(self, pieces: list[bytes], known: list[Node | None]) -> int:
-        """Decode the entries that are not cached; return the number of entries read."""
+        """Decode the entries that are None in `known`; return the number of entries read."""
         append = self._nodes.append
         for place, node in enumerate(known):
             if node is not None:
@@ -376,7 +376,7 @@ class StreamDecoder:
                 self._bulk = False
                 return place
             try:
-                append(decode_ordered_node_state(piece))
+                append(decode_other_node_state(piece))
             except DecodeError as error:
                 if error.reason in ("malformed", "too-large"):
                     self._bulk = False

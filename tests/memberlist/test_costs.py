@@ -27,7 +27,7 @@ def test_a_ping_from_a_known_prober_takes_ten_calls():
     assert python_calls(member.receive_datagram, second, address("b"), 9.0) <= 10
 
 
-def test_an_unknown_member_in_a_push_pull_takes_at_most_fifteen_calls():
+def test_an_unknown_member_in_a_push_pull_takes_at_most_eight_calls():
     member = machine()
     nodes = [
         Node(f"cost{number}", (f"10.9.9.{number}", 7946), b"", member.node.versions, 1)
@@ -37,5 +37,5 @@ def test_an_unknown_member_in_a_push_pull_takes_at_most_fifteen_calls():
     known_node_states.recent.clear()
     stream = member.stream_accepted(address("b"), 9.0)
 
-    assert python_calls(member.stream_received, stream, state, 9.0) <= 15 * len(nodes)
+    assert python_calls(member.stream_received, stream, state, 9.0) <= 8 * len(nodes)
     assert len(member.members) == 251

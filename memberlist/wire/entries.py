@@ -1,0 +1,127 @@
+"""The fast decoder of push/pull entries that have the canonical layout.
+
+An entry is canonical if it has an IPv4 address, a port above 255 and six version bytes, and if it
+is encoded exactly as codec.py encodes it. The sizes of the incarnation, the metadata and the name
+then determine the position of every byte, so one `Struct` call reads the whole entry. A cluster has
+few distinct layouts.
+
+This module rejects nothing: codec.py decodes and validates every other entry. A property test
+checks that both decoders have the same results.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import lru_cache
+from struct import Struct
+from typing import Any, Final, TypeAlias
+
+from memberlist.node import LEFT, NAME_SIZE_MAX, Node, NodeState, unpack_ipv4
+from memberlist.wire.dialect import NIL, encode_raw
+from memberlist.wire.memo import MEMO_KEY_SIZE_MAX, MEMO_SIZE
+
+#: The function that splits an entry; the expected bytes before the address, the incarnation, the
+#: metadata and the name; the minimum incarnation; the function that builds an alive message; and
+#: the bytes before the name in that message.
+_Layout: TypeAlias = tuple[
+    Callable[[bytes], tuple[Any, ...]], tuple[bytes, ...], int, Callable[..., bytes], bytes
+]
+
+_LAYOUTS_MAX: Final = 1024
+_ALIVE_PREFIX: Final = b"\x04\x86\xa4Addr\xa4"
+_NAME_KEY: Final = b"\xa4Name"
+#: The offset of the incarnation's first byte.
+_INCARNATION_AT: Final = 17
+#: The form of an incarnation by its first byte. All one-byte incarnations have the form 0.
+_FORMS: Final = (0,) * 128 + tuple(range(128, 256))
+#: For each multi-byte encoding of an incarnation: its `Struct` code and its minimum value.
+_INCARNATION_FORMS: Final = {
+    b"\xcc": ("B", 1 << 7),
+    b"\xcd": ("H", 1 << 8),
+    b"\xce": ("I", 1 << 16),
+}
+#: The fields after the name: the port, the state and the versions, each with its key.
+_TAIL: Final = Struct(">6sH6sB5s6s")
+_TAIL_KEYS: Final = (b"\xa4Port\xcd", b"\xa5State", b"\xa3Vsn\xa6")
+#: The size of the state with its key. An alive message has no state.
+_STATE_SIZE: Final = 7
+
+
+def read_canonical_entries(pieces: Iterable[bytes]) -> dict[bytes, Node]:
+    """Decode the canonical entries among `pieces`, and return their records by piece.
+
+    Each piece is an entry without `NODE_STATE_PREFIX`. The function also sets `Node.wire`, because
+    the alive message of a new member is gossiped.
+    """
+    nodes = {}
+    for rest in pieces:
+        size = len(rest)
+        form = _FORMS[rest[_INCARNATION_AT]] if size > _INCARNATION_AT else 0
+        layout = _layout(size, form, rest.rfind(_NAME_KEY))
+        if layout is None:
+            continue
+        unpack, keys, incarnation_min, pack, node_key = layout
+        ip_key, ip, number_key, incarnation, meta_key, meta, name_key, name, last = unpack(rest)
+        tail = _read_tail(last)
+        if tail is None or incarnation < incarnation_min:
+            continue
+        if (ip_key, number_key, meta_key, name_key) != keys:
+            continue
+        port, state, versions, alive_tail = tail
+        text = name.decode("utf-8", "surrogateescape")
+        address = (unpack_ipv4(ip), port)
+        node = nodes[rest] = Node(text, address, meta, versions, incarnation, state, ip)
+        node.wire = pack(
+            _ALIVE_PREFIX, ip, number_key, incarnation, meta_key, meta, node_key, name, alive_tail
+        )
+    return nodes
+
+
+@lru_cache(maxsize=_LAYOUTS_MAX)
+def _layout(size: int, form: int, name_key_at: int) -> _Layout | None:
+    """Return the layout of a canonical entry, or None if no canonical entry has these properties.
+
+    Args:
+        size: The size of the entry without `NODE_STATE_PREFIX`.
+        form: The first byte of the incarnation, or 0 if the incarnation has only one byte.
+        name_key_at: The offset of the name's key.
+    """
+    marker = bytes([form]) if form else b""
+    if size > MEMO_KEY_SIZE_MAX or (marker and marker not in _INCARNATION_FORMS):
+        return None
+    code, incarnation_min = _INCARNATION_FORMS.get(marker, ("B", 0))
+    meta_at = _INCARNATION_AT + len(marker) + Struct(f">{code}").size + len(b"\xa4Meta")
+    meta_header, meta_size = _raw_of_size(name_key_at - meta_at)
+    name_header, name_size = _raw_of_size(size - _TAIL.size - name_key_at - len(_NAME_KEY))
+    if meta_size < 0 or not 0 < name_size <= NAME_SIZE_MAX:
+        return None
+    incarnation_key, name_key = b"\xabIncarnation" + marker, _NAME_KEY + name_header
+    meta_key = b"\xa4Meta" + (meta_header if meta_size else NIL)
+    fields = f"4s{len(incarnation_key)}s{code}{len(meta_key)}s{meta_size}s"
+    fields += f"{len(name_key)}s{name_size}s"
+    entry = Struct(f">1s{fields}{_TAIL.size}s")
+    alive = Struct(f">{len(_ALIVE_PREFIX)}s{fields}{_TAIL.size - _STATE_SIZE}s")
+    keys = (b"\xa4", incarnation_key, meta_key, name_key)
+    return entry.unpack, keys, incarnation_min, alive.pack, b"\xa4Node" + name_header
+
+
+def _raw_of_size(total: int) -> tuple[bytes, int]:
+    """Return the header and the content size of a raw value whose encoding has `total` bytes.
+
+    The content size is -1 if the shortest encoding of no value has `total` bytes.
+    """
+    for header_size in (1, 3):
+        encoded = encode_raw(bytes(max(total - header_size, 0)))
+        if len(encoded) == total:
+            return encoded[:header_size], total - header_size
+    return b"", -1
+
+
+@lru_cache(maxsize=MEMO_SIZE)
+def _read_tail(tail: bytes) -> tuple[int, NodeState, bytes, bytes] | None:
+    """Return an entry's port, state and versions, and the end of the member's alive message."""
+    port_key, port, state_key, state, versions_key, versions = _TAIL.unpack(tail)
+    if (port_key, state_key, versions_key) != _TAIL_KEYS or port < 256 or state > LEFT:
+        return None
+    alive_tail = port_key + port.to_bytes(2, "big") + versions_key + versions
+    return port, NodeState(state), versions, alive_tail
