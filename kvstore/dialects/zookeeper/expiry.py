@@ -50,6 +50,8 @@ class Expiry:
         self._noticed = end if self._noticed == end - len(changes) else None
         for change in changes:
             key = change[CHANGED_KEY]
+            if "//" not in key:  # a data key
+                continue
             if change[OLD] is None and key.endswith("//") and key != "//":
                 # The node got its first child, which the same transaction may have deleted again.
                 self._suspects.add(key[:-2])

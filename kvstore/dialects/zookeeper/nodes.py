@@ -197,14 +197,17 @@ def read_node(store: Store, path: str) -> Node | None:
     Complexity: O(log n), regardless of the number of children.
     """
     record = store.state.tree.records.get(path)
-    return None if record is None or not is_path(path) else _node_of(store, record)
+    if record is None or not is_path(path):
+        return None
+    stat, lasts = _metadata(store, record)
+    return Node(None if record[FLAGS] & 1 else record[VALUE], stat, lasts, record[VERSION])
 
 
-def _node_of(store: Store, record: Record) -> Node:
-    """Return the node whose data key has the given record."""
+def _metadata(store: Store, record: Record) -> tuple[Stat, int]:
+    """Return the stat and the lifetime of the node whose data key has the given record."""
     tree = store.state.tree
     records = tree.records
-    path, value, flags, czxid, mzxid, writes, lock_and_ttl, _, _ = record
+    path, value, flags, czxid, mzxid, _, lock_and_ttl, _, _ = record
     birth = records.get(_birth(path))
     ctime, lasts = read_birth(b"" if birth is None else birth[VALUE])
     prefix = children_prefix(path)
@@ -214,7 +217,6 @@ def _node_of(store: Store, record: Record) -> Node:
     else:
         number = tree.keys.count(prefix, prefix_end(prefix)) - 1
         cversion, pzxid = 2 * counter[FLAGS] - number, store.index_below(prefix)
-    data = None if flags & 1 else value
     stat = Stat(
         czxid,
         mzxid,
@@ -224,11 +226,11 @@ def _node_of(store: Store, record: Record) -> Node:
         cversion,
         0,
         0 if lock_and_ttl is None else session_number(lock_and_ttl[OWNER]),
-        len(data or b""),
+        0 if flags & 1 else len(value),
         number,
         pzxid,
     )
-    return Node(data, stat, lasts, writes)
+    return stat, lasts
 
 
 def read_birth(value: bytes) -> tuple[int, int]:
@@ -312,12 +314,12 @@ def data_update(
     """
     state = store.state
     old = state.tree.records.get(path)
-    if old is None or not is_path(path) or version not in (ANY_VERSION, _version(old)):
+    if old is None or not is_path(path) or (version != ANY_VERSION and version != _version(old)):
         return None
     _, _, flags, czxid, _, writes, lock_and_ttl, sequence, directory = old
     value, flags = data or b"", _pack_flags(time, flags >> 1 & _EXTRA_MAX, data)
     new = path, value, flags, czxid, state.newest + 1, writes + 1, lock_and_ttl, sequence, directory
-    return Put(path, value, flags, force=True), _node_of(store, new).stat
+    return Put(path, value, flags, force=True), _metadata(store, new)[0]
 
 
 def stored_keys(path: str, node: Node) -> Iterator[tuple[str, bytes, int, int, int, int]]:

@@ -61,6 +61,7 @@ from shoal.zookeeper.wire.requests import (
     read_acl,
     read_change,
     read_parts,
+    read_set_data,
 )
 
 OPEN, ATTACH, RENEW, CHANGE, CLOSE, EXPIRE, LOAD, CONFIGURE, WRITE, IMPORT, BATCH = range(11)
@@ -303,9 +304,35 @@ class ZookeeperReplica(FrontendReplica):
         """Run a connection's requests in order; return the code, zxid and response of each."""
         if self.has_moved(session, connected_at):
             return [(Code.SESSION_MOVED, self.store.applied_index, b"")] * len(packets)
-        quotas, no_ttl = options & _ENFORCE_QUOTAS, options & _NO_TTL_NODES
-        writer = _Writer(now, wall, session, identities, bool(quotas), not no_ttl, is_current=True)
-        return [self._run_packet(writer, op, data) for op, data in packets]
+        quotas, allows_ttl = options & _ENFORCE_QUOTAS != 0, not options & _NO_TTL_NODES
+        may_try_set = not quotas and session in self.passwords
+        results = []
+        for op, data in packets:
+            result = self._try_set(now, wall, data) if op == _SET_DATA and may_try_set else None
+            if result is None:
+                writer = _Writer(
+                    now, wall, session, identities, quotas, allows_ttl, is_current=True
+                )
+                result = self._run_packet(writer, op, data)
+            if len(data) >= LARGE_REQUEST:
+                tree = self.store.state.tree
+                tree.history.raise_floor(max(tree.revision, tree.history.floor))
+            results.append(result)
+        return results
+
+    def _try_set(self, now: int, wall: int, request: bytes) -> tuple[int, int, bytes] | None:
+        """Run a `setData` that needs no permission check, and return its result.
+
+        Return None, with nothing changed, if the request needs the general path.
+        """
+        fields = read_set_data(request) if len(request) < PACKET_SIZE_MAX else None
+        if fields is None or not self.lists.is_default(fields[0]):
+            return None
+        try:
+            stat = self.zookeeper.try_set(fields[0], fields[1], fields[2], now, wall)
+        except ZookeeperError as error:
+            return error.code, self.store.applied_index, b""
+        return None if stat is None else (0, self.store.applied_index, pack_stat(stat))
 
     def _batch(
         self,
@@ -342,16 +369,11 @@ class ZookeeperReplica(FrontendReplica):
             code = Code.MARSHALLING_ERROR
         except ZookeeperError as error:
             code = error.code
-        if writer.is_current and len(data) >= LARGE_REQUEST:
-            tree = self.store.state.tree
-            tree.history.raise_floor(max(tree.revision, tree.history.floor))
         return code, self.store.applied_index, response
 
     def _run_request(self, writer: _Writer, op: int, reader: Reader) -> bytes:
         if writer.session not in self.passwords:
             raise ZookeeperError(Code.SESSION_EXPIRED)
-        if op == _SET_DATA and writer.is_current and not writer.enforces_quotas:
-            return self._set_data(writer, reader)
         if op == Op.SET_ACL:
             path, acl, version = reader.text(), read_acl(reader), reader.int()
             self.store.apply(Noop(), now=writer.now)
@@ -361,16 +383,6 @@ class ZookeeperReplica(FrontendReplica):
         changes = [read_change(part, reader) for part in read_parts(reader)]
         parts = zip(changes, self._transact(writer, changes), strict=True)
         return b"".join(pack_part(change.op, result) for change, result in parts) + LAST_PART
-
-    def _set_data(self, writer: _Writer, reader: Reader) -> bytes:
-        """Run `setData`; a node with the default ACL needs no permission check."""
-        is_small = reader.remaining < PACKET_SIZE_MAX
-        path, data, version = reader.text(), reader.buffer(), reader.int()
-        if is_small and self.lists.is_default(path):
-            stat = self.zookeeper.try_set(path, data, version, writer.now, writer.wall)
-            if stat is not None:
-                return pack_stat(stat)
-        return self._run_change(writer, Change(Op.SET_DATA, SetDataRequest(path, data, version)))
 
     def _run_change(self, writer: _Writer, change: Change) -> bytes:
         (response,) = self._transact(writer, [change])

@@ -5,6 +5,7 @@ Source: ZooKeeper zookeeper.jute, ZooDefs.java, MultiOperationRecord.java.
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Iterator
 from enum import IntEnum
 from typing import Final, TypeAlias
@@ -96,6 +97,7 @@ Acl: TypeAlias = tuple[Entry, ...]
 #: The open ACL, which grants everything to everyone.
 OPEN: Final[Acl] = (Entry(31, "world", "anyone"),)
 
+_read_int: Final = struct.Struct(">i").unpack_from
 _PACKED_OPEN: Final = pack_int(1) + pack_int(31) + pack_text("world") + pack_text("anyone")
 
 
@@ -139,6 +141,22 @@ def read_change(op: int, reader: Reader) -> Change:
     if op == Op.CHECK:
         return Change(op, CheckVersionRequest(reader.text(), reader.int()))
     raise ZookeeperError(Code.UNIMPLEMENTED)
+
+
+def read_set_data(request: bytes) -> tuple[str, bytes, int] | None:
+    """Return the path, data and version of a `setData` request, faster than `read_change` does.
+
+    Return None if the request is malformed or has a null field.
+    """
+    try:
+        (path_size,) = _read_int(request)
+        (size,) = _read_int(request, 4 + path_size)
+        start = 8 + path_size
+        (version,) = _read_int(request, start + size)
+        path = request[4 : 4 + path_size].decode()
+    except (struct.error, UnicodeDecodeError):
+        return None
+    return None if path_size < 0 or size < 0 else (path, request[start : start + size], version)
 
 
 def read_parts(reader: Reader) -> Iterator[int]:

@@ -29,6 +29,7 @@ def random_request(rng):
             *[set_data(path, data)] * 4,
             (Op.SET_DATA, versioned),
             (Op.SET_DATA, versioned[:-1]),
+            (Op.SET_DATA, pack_int(rng.randrange(-9, 4)) + versioned[4:]),
             *[create(path, data, access, rng.choice([0, 0, 1, 4]))] * 2,
             delete(path),
             multi(set_data(path, data), set_data(path, data)),
