@@ -1,10 +1,10 @@
-"""Run several members over real sockets with faults, and watch how they notice them.
+"""Run several members over real sockets, inject faults, and show how the members detect them.
 
     python examples/cluster.py                              # a cluster of five members
     python examples/cluster.py --join 10.0.0.5:7946         # in an existing Serf pool
     python examples/cluster.py --members 1 --join HOST:PORT --duration 3600
 
-Each member is one `Memberlist` on the asyncio driver. The demonstration freezes, kills and restarts
+Each member is one `Memberlist` on the asyncio driver. The demonstration pauses, kills and restarts
 members, and makes them leave. The timeline shows which member detected each change, and how. On
 Ctrl-C, all members leave gracefully. The installed equivalent is `shoal cluster`.
 """
@@ -30,31 +30,37 @@ def main(arguments: Sequence[str] | None = None) -> int:
         action="append",
         default=[],
         metavar="HOST:PORT",
-        help="a member of an existing pool; may be repeated",
+        help="join the existing cluster of the member at this address; may be repeated",
     )
     add(
         "--pool",
         choices=("serf", "memberlist"),
         default="serf",
-        help="what the members of that pool run: Serf, or plain memberlist",
+        help="protocol of the cluster to join: Serf, or plain memberlist (default serf)",
     )
-    add("--key", type=secret, metavar="BASE64", help="encrypt with this key")
+    add("--key", type=secret, metavar="BASE64", help="encrypt gossip with this key")
     add(
         "--bind",
         type=bind_address,
         default=("127.0.0.1", 0),
         metavar="HOST[:PORT]",
-        help="our address (default: 127.0.0.1, free ports); members use the ports from PORT on",
+        help="address to bind (default: 127.0.0.1, free ports); members use consecutive ports, "
+        "starting at PORT",
     )
     add("--name", default="shoal", help="members are called NAME-1, NAME-2, ... (default shoal)")
-    add("--profile", choices=tuple(PROFILES), default="local", help="timing (default local)")
-    add("--seed", type=int, default=None, help="choose the same members for the faults")
+    add(
+        "--profile",
+        choices=tuple(PROFILES),
+        default="local",
+        help="gossip timing profile (default local)",
+    )
+    add("--seed", type=int, default=None, help="seed for choosing the members that fail")
     add(
         "--duration",
         type=seconds,
         default=20.0,
         metavar="SECONDS",
-        help="leave after this long (default 20)",
+        help="leave the cluster after this long (default 20)",
     )
     try:
         return play(parser.parse_args(arguments), parser)

@@ -27,13 +27,26 @@ from shoal.process.exit_codes import run_and_report
 
 def main() -> int:
     """Run the example; return the exit code."""
-    parser = argparse.ArgumentParser(description="Network coordinates on a latency model.")
-    parser.add_argument("--matrix", type=Path, help="text file with a square matrix of round trips")
-    parser.add_argument("--unit", choices=UNITS, help="unit of the matrix; milliseconds by default")
-    parser.add_argument("--nodes", type=int, default=120, help="size of the model")
-    parser.add_argument("--rounds", type=int, default=300, help="pings per node")
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--picture", type=Path, default=Path("coordinates.png"))
+    parser = argparse.ArgumentParser(description="Simulate Vivaldi network coordinates.")
+    add = parser.add_argument
+    add("--matrix", type=Path, metavar="FILE", help="a square matrix of measured round-trip times")
+    add("--unit", choices=UNITS, help="time unit of the values in the matrix (default ms)")
+    add(
+        "--nodes",
+        type=int,
+        default=120,
+        metavar="N",
+        help="number of nodes in the synthetic network (default 120)",
+    )
+    add("--rounds", type=int, default=300, metavar="N", help="pings per node (default 300)")
+    add("--seed", type=int, default=1, metavar="N", help="seed of the random pings (default 1)")
+    add(
+        "--picture",
+        type=Path,
+        default=Path("coordinates.png"),
+        metavar="FILE",
+        help="write a plot of the coordinates to this file (default coordinates.png)",
+    )
     return run_and_report(
         lambda: play(parser.parse_args(), parser, needs_picture=False), parser.prog
     )
