@@ -2,8 +2,8 @@
 
 The client owns a Raft client session. A caller notices a leader change only as a delay. Retries are
 safe, because a command's serial number in the session prevents a second execution, and reads have
-no side effects. If a call is cancelled, its command may still be applied, but never after a later
-command from this node.
+no side effects. If a call is cancelled, its command may still be applied. A later command of this
+client prevents that only if no command from before the cancelled one is still in flight.
 
 Source: Raft dissertation 6.3 (sessions).
 """
@@ -209,8 +209,8 @@ class StoreClient:
     def _release(self, session: Session, serial: int) -> None:
         """Mark the command with this serial number as finished in its session.
 
-        Once the session's next command is applied, a delayed copy of the finished command can no
-        longer be executed.
+        When all earlier commands have finished too, the session's next command prevents the
+        execution of a delayed copy of this command.
         """
         session.answered(serial)
         self._room.set()
