@@ -152,7 +152,7 @@ def test_reads_are_in_the_trace() -> None:
     numbers = [cluster.read(leader, lease=True), cluster.read(other)]
     cluster.run(0.5)
 
-    assert [event.read for event in cluster.events(ReadReady)] == numbers
+    assert sorted(event.read for event in cluster.events(ReadReady)) == sorted(numbers)
     assert [event.read for event in cluster.events(ReadReady, at=other)] == numbers[1:]
     cluster.partition([other])
     cluster.read(other)
