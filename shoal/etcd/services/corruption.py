@@ -13,10 +13,10 @@ from zlib import crc32
 
 from kvstore.dialects.etcd.answers import key_value
 from kvstore.dialects.etcd.messages import EtcdError, RangeRequest
-from kvstore.entry import make_entry
+from kvstore.entry import Record, make_entry
 from shoal.etcd.messages import pb
 from shoal.etcd.services.backend import Backend, encoded
-from shoal.etcd.services.large_reads import slices
+from shoal.etcd.services.large_reads import pages, slices
 from shoal.etcd.web.calls import Caller
 
 LOGGER = logging.getLogger("shoal.etcd")
@@ -33,8 +33,11 @@ async def checksum(backend: Backend, revision: int) -> int:
     Raises:
         EtcdError: The revision is compacted or in the future.
     """
-    found, total = backend.etcd.select(RangeRequest(b"\0", b"\0", revision=revision)), 0
-    async for records in slices(found.records):
+    found: list[Record] = []
+    async for page in pages(backend, RangeRequest(b"\0", b"\0", revision=revision)):
+        found += page.records
+    total = 0
+    async for records in slices(found):
         for kv in map(key_value, map(make_entry, records)):
             stamps = kv.create_revision, kv.mod_revision, kv.version, kv.lease
             total = crc32(b"%b\0%b\0%d %d %d %d" % (kv.key, kv.value, *stamps), total)
@@ -47,8 +50,9 @@ async def publish_checksums(backend: Backend) -> None:
         await asyncio.sleep(interval)
         if backend.node.leads:
             revision = backend.etcd.revision
-            request = pb.ChecksumRequest(revision=revision, hash=await checksum(backend, revision))
             with suppress(EtcdError):  # the next round tries again
+                total = await checksum(backend, revision)
+                request = pb.ChecksumRequest(revision=revision, hash=total)
                 await backend.change("Checksum", encoded(request), _SERVER)
 
 

@@ -1,25 +1,28 @@
 """Reads of many keys, which are encoded in slices so that the server keeps sending heartbeats.
 
-A read selects all of its records in one step, and so sees one revision. The replica runs the same
-request with `count_only` first, which checks the request and the user's permissions.
+The replica first runs the request with `count_only`, which checks the request and the user's
+permissions. A read in key order then selects its records in pages, all at the same revision. A read
+in any other order selects its records in one step.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
+from copy import deepcopy
 from time import perf_counter
 from typing import Any, Final
 
 import attrs
 
-from kvstore.dialects.etcd.keys import bounds
+from kvstore.dialects.etcd.keys import bounds, to_bytes
+from kvstore.dialects.etcd.messages import EtcdError, RangeRequest
 from kvstore.dialects.etcd.requests import sorts_first_keys_only
-from kvstore.entry import Record
+from kvstore.entry import KEY, Record
 from kvstore.results import RangeOk
 from shoal.etcd.messages import pb, translation
 from shoal.etcd.services.backend import Backend, encoded
-from shoal.etcd.state.records import encode_records, field
+from shoal.etcd.state.records import encode_records, field, varint
 from shoal.etcd.web.calls import Caller
 
 #: A read of more than this number of keys is handled as a large read.
@@ -28,19 +31,31 @@ KEYS_MAX: Final = 2000
 #: The number of records per slice, and the seconds of work before yielding to the event loop.
 SLICE, PAUSE_AFTER = 50, 0.005
 
-_RESPONSES, _RESPONSE_RANGE = b"\x1a", b"\x0a"
+#: The number of current keys in the range of one page.
+PAGE: Final = 2000
+
+_RESPONSES, _RESPONSE_RANGE, _COUNT = b"\x1a", b"\x0a", b"\x20"
 
 
 def is_large(backend: Backend, request: Any) -> bool:
-    """Return whether a `RangeRequest` may return many keys."""
-    if not request.range_end or request.count_only or 0 < request.limit <= KEYS_MAX:
+    """Return whether a `RangeRequest` may read many keys."""
+    if not request.range_end or request.count_only:
         return False
-    if request.revision > 0 and request.revision != backend.etcd.revision:
+    has_low_limit = 0 < request.limit <= KEYS_MAX
+    if not _is_past(backend, request):
+        if has_low_limit:
+            return False
+    elif not has_low_limit:
         return True  # the keys may have been deleted since
+    # At a past revision, the store reads the whole range to count the keys, whatever the limit.
     start, end = bounds(request.key, request.range_end)
     return (end is None or start < end) and backend.etcd.store.count(
         start=start, end=end
     ) > KEYS_MAX
+
+
+def _is_past(backend: Backend, request: Any) -> bool:
+    return bool(request.revision > 0 and request.revision != backend.etcd.revision)
 
 
 async def slices(records: Sequence[Record]) -> AsyncIterator[Sequence[Record]]:
@@ -54,11 +69,18 @@ async def slices(records: Sequence[Record]) -> AsyncIterator[Sequence[Record]]:
 
 
 async def read_range(backend: Backend, request: Any, caller: Caller) -> bytes:
-    """Return the response to a `RangeRequest`, encoding the keys in slices."""
+    """Return the response to a `RangeRequest`, reading and encoding the keys in slices."""
     await (backend.until_acknowledged() if request.serializable else backend.catch_up())
-    is_deferred = _defer(request)
+    try:
+        return await _read_range(backend, deepcopy(request), caller, in_pages=True)
+    except EtcdError:  # the revision may have been compacted between two pages
+        return await _read_range(backend, request, caller, in_pages=False)
+
+
+async def _read_range(backend: Backend, request: Any, caller: Caller, *, in_pages: bool) -> bytes:
+    deferred = _defer(backend, request, in_pages=in_pages)
     response = backend.read_now("Range", encoded(request), caller)
-    return response + await _encode(*_select(backend, request)) if is_deferred else response
+    return response if deferred is None else response + await deferred.begin().encode()
 
 
 async def read_txn(
@@ -66,37 +88,108 @@ async def read_txn(
 ) -> bytes:
     """Return the response to a `TxnRequest` that only reads."""
     await (backend.until_acknowledged() if is_local else backend.catch_up())
+    try:
+        return await _read_txn(backend, method, deepcopy(request), caller, in_pages=True)
+    except EtcdError:  # the revision may have been compacted between two pages
+        return await _read_txn(backend, method, request, caller, in_pages=False)
+
+
+async def _read_txn(
+    backend: Backend, method: str, request: Any, caller: Caller, *, in_pages: bool
+) -> bytes:
     branches = [
-        [op.request_range if _defer(op.request_range) else None for op in operations]
+        [_defer(backend, op.request_range, in_pages=in_pages) for op in operations]
         for operations in (request.failure, request.success)
     ]
     response = pb.TxnResponse.FromString(backend.read_now(method, encoded(request), caller))
-    selected = [each and _select(backend, each) for each in branches[response.succeeded]]
+    reads = [each and each.begin() for each in branches[response.succeeded]]
     parts = [encoded(each.response_range) for each in response.responses]
-    for number, each in enumerate(selected):
-        parts[number] += await _encode(*each) if each else b""
+    for number, each in enumerate(reads):
+        parts[number] += await each.encode() if each else b""
     response.ClearField("responses")
     fields = (field(_RESPONSES, field(_RESPONSE_RANGE, part)) for part in parts)
     return b"".join((encoded(response), *fields))
 
 
-def _defer(request: Any) -> bool:
-    """Change a range request to `count_only` if `_select` can read the keys separately.
+async def pages(backend: Backend, request: RangeRequest) -> AsyncIterator[RangeOk]:
+    """Yield the parts of a range in key order, and let other tasks run in between.
 
-    Return whether the request was changed.
+    The request must have a revision and a non-empty range, and no limit.
+
+    Raises:
+        EtcdError: The revision is in the future, or is compacted before the last page is read.
     """
-    if request.count_only or sorts_first_keys_only(translation.range_request(request)):
-        return False
+    key, (start, end) = request.key, bounds(request.key, request.range_end)
+    while (
+        len(ahead := backend.etcd.store.range(start=start, end=end, limit=PAGE + 1).records) > PAGE
+    ):
+        start = ahead[-1][KEY]
+        yield backend.etcd.select(attrs.evolve(request, key=key, range_end=to_bytes(start)))
+        key = to_bytes(start)
+        await asyncio.sleep(0)
+    yield backend.etcd.select(attrs.evolve(request, key=key))
+
+
+class _Deferred:
+    """The keys of a range, which are read after a count-only request has been checked.
+
+    Args:
+        backend: This server's access to the cluster state.
+        request: The range, with a revision if `in_pages` is true.
+        in_pages: Whether to select the records in pages instead of in one step.
+    """
+
+    def __init__(self, backend: Backend, request: RangeRequest, *, in_pages: bool) -> None:
+        self._backend = backend
+        self._request = attrs.evolve(request, keys_only=False)
+        self._keys_only = request.keys_only
+        self._in_pages = in_pages
+        self._found: RangeOk | None = None
+
+    def begin(self) -> _Deferred:
+        """Select the records that are not read in pages; call this before yielding to the loop."""
+        if not self._in_pages:
+            self._found = self._backend.etcd.select(self._request)
+        return self
+
+    async def encode(self) -> bytes:
+        """Return the `RangeResponse` fields that a count-only response lacks or must replace."""
+        records: list[Record] = []
+        if self._found is None:
+            limit, count = self._request.limit, 0
+            async for page in pages(self._backend, attrs.evolve(self._request, limit=0)):
+                count += page.count
+                if not 0 < limit < len(records):
+                    records += page.records
+            if more := 0 < limit < len(records):
+                del records[limit:]
+            tail = _COUNT + varint(count)  # a protobuf parser keeps a field's last value
+        else:
+            records, more, tail = list(self._found.records), self._found.more, b""
+        parts = [encode_records(part, keys_only=self._keys_only) async for part in slices(records)]
+        return b"".join((*parts, encoded(pb.RangeResponse(more=more)), tail))
+
+
+def _defer(backend: Backend, request: Any, *, in_pages: bool) -> _Deferred | None:
+    """Change a range request to `count_only` if its keys can be read separately.
+
+    Return None if the request is unchanged.
+    """
+    wanted = translation.range_request(request)
+    if wanted.count_only or sorts_first_keys_only(wanted):
+        return None
     request.count_only = True
-    return True
-
-
-def _select(backend: Backend, request: Any) -> tuple[RangeOk, bool]:
-    wanted = attrs.evolve(translation.range_request(request), count_only=False, keys_only=False)
-    return backend.etcd.select(wanted), request.keys_only
-
-
-async def _encode(found: RangeOk, keys_only: bool) -> bytes:
-    """Return the `RangeResponse` fields that are missing from a count-only response."""
-    parts = [encode_records(part, keys_only=keys_only) async for part in slices(found.records)]
-    return b"".join((*parts, encoded(pb.RangeResponse(more=found.more))))
+    start, end = bounds(wanted.key, wanted.range_end)
+    in_pages = (
+        in_pages
+        and wanted.sort_target == "KEY"
+        and wanted.sort_order != "DESCEND"
+        and (wanted.limit <= 0 or _is_past(backend, request))
+        and bool(wanted.range_end)
+        and (end is None or start < end)
+    )
+    if in_pages:
+        request.revision = 0  # counting the keys of a past revision would read all of them
+        if wanted.revision <= 0:
+            wanted = attrs.evolve(wanted, revision=backend.etcd.revision)
+    return _Deferred(backend, wanted, in_pages=in_pages)

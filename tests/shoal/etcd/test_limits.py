@@ -1,5 +1,6 @@
 """Request limits, large reads, and many renewals or watches on one stream."""
 
+import asyncio
 import itertools
 import queue
 import time
@@ -9,6 +10,7 @@ import grpc
 import pytest
 
 import shoal.etcd
+from kvstore.dialects.etcd import Etcd
 from shoal.etcd.messages import pb
 from shoal.etcd.services import cluster, large_reads
 from shoal.storage.log_directory import LogDirectory
@@ -66,16 +68,20 @@ def test_a_read_in_slices_responds_like_any_other(monkeypatch):
         "revision": (0, 2),
         "sort_order": ("NONE", "DESCEND"),
         "sort_target": ("KEY", "MOD"),
+        "min_mod_revision": (0, 3),
     }
     ranges = [
         {"key": b"k", "range_end": b"l", **dict(zip(options, values, strict=True))}
         for values in itertools.product(*options.values())
     ]
-    operations = [{"request_range": each} for each in (*ranges, {"key": b"absent"})]
+    others = {"key": b"absent"}, {"key": b"l", "range_end": b"k"}
+    ranges += [{"key": b"\0", "range_end": b"\0", "revision": 1}, *others]
+    operations = [{"request_range": each} for each in ranges]
     with shoal.etcd.server() as etcd:
         client = Client(etcd)
         client("KV/Txn", success=puts(100))
         client("KV/Txn", success=puts(100, first=50))
+        client("KV/DeleteRange", key=b"k00020", range_end=b"k00030")
 
         def read_all():
             fails = [{"key": b"k00001", "version": 7}]
@@ -90,11 +96,49 @@ def test_a_read_in_slices_responds_like_any_other(monkeypatch):
             pauses.append(seconds)
 
         monkeypatch.setattr(large_reads, "KEYS_MAX", 10)
+        monkeypatch.setattr(large_reads, "PAGE", 7)
         monkeypatch.setattr(large_reads, "PAUSE_AFTER", 0)
         monkeypatch.setattr(large_reads, "asyncio", type("Asyncio", (), {"sleep": sleep}))
 
         assert read_all() == expected
         assert len(pauses) > 2 * len(ranges)
+
+
+@pytest.mark.parametrize("compacts", [False, True])
+def test_a_read_in_pages_sees_one_revision_despite_writes_and_compaction(monkeypatch, compacts):
+    selected, select = [], Etcd.select
+
+    def counting(etcd, request):
+        found = select(etcd, request)
+        if not request.count_only:
+            selected.append(len(found.records))
+        return found
+
+    def write():
+        deleted = client("KV/DeleteRange", key=b"k00090", range_end=b"l")
+        client("KV/Txn", success=puts(20, first=80))
+        if compacts:
+            client("KV/Compact", revision=deleted.header.revision + 1)
+
+    async def sleep(seconds):
+        if len(selected) == 1:
+            await asyncio.to_thread(write)
+
+    with shoal.etcd.server() as etcd:
+        client = Client(etcd)
+        client("KV/Txn", success=puts(100))
+        before = client("KV/Range", key=b"k", range_end=b"l")
+        monkeypatch.setattr(Etcd, "select", counting)
+        monkeypatch.setattr(large_reads, "KEYS_MAX", 10)
+        monkeypatch.setattr(large_reads, "PAGE", 10)
+        monkeypatch.setattr(large_reads, "asyncio", type("Asyncio", (), {"sleep": sleep}))
+
+        during = client("KV/Range", key=b"k", range_end=b"l")
+
+        assert selected == ([10, 100] if compacts else [10] * 10)
+        after = client("KV/Range", key=b"k", range_end=b"l")
+        assert before != after
+        assert during == (after if compacts else before)
 
 
 def test_renewals_of_one_stream_share_syncs(monkeypatch):
