@@ -1,1 +1,1 @@
-"""Figures, run by hand; never a timed test."""
+"""Benchmarks that are run manually. No test depends on their timings."""

@@ -1,8 +1,9 @@
-"""What a key costs: two clusters of three servers on this machine, one with it and one without.
+"""Measure the cost of encryption on two local three-server clusters, one of them encrypted.
 
     python -m tests.benchmarks.bench_encryption
 
-Both take turns within each round; the table has the medians of the rates, and their ratio.
+The clusters alternate within each round. The table shows each cluster's median request rate and the
+ratio of the medians.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ KEY = base64.b64encode(bytes(range(16))).decode()
 
 
 async def measure(rounds: int, seconds: float, folder: Path) -> None:
-    """Start both clusters, let them take turns, and print the medians."""
+    """Start both clusters, measure them alternately, and print the medians."""
     nodes: dict[str, Node] = {}
     with ExitStack() as stack:
         for kind, options in (("plain", []), ("encrypted", ["--key", KEY])):
@@ -55,7 +56,7 @@ async def measure(rounds: int, seconds: float, folder: Path) -> None:
 
 
 def main() -> None:
-    """Read the arguments and measure."""
+    """Parse the command line and run the benchmark."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=1.0, help="of each measurement")

@@ -1,8 +1,8 @@
-"""Print what half a million keys cost a server of `shoal etcd`, beside a real etcd.
+"""Compare `shoal etcd` with etcd on a store of half a million keys.
 
-The keys are those of a busy Kubernetes: many pods and events, small leases. For each job of an
-operator it prints how long the job took, and the longest that a client waited meanwhile for a write
-or a linearizable read. Needs Debian's `etcd-server` and `etcd-client`.
+The keys imitate a busy Kubernetes cluster, with many pods, events and small lease objects. For each
+operator task, the benchmark prints the duration and the longest latency of a concurrent write or
+linearizable read. Requires Debian's `etcd-server` and `etcd-client`.
 
     python -m tests.benchmarks.bench_etcd_size [--keys N] [--servers N] [ours] [etcd]
 """
@@ -24,30 +24,30 @@ from shoal.etcd.messages import pb
 from tests.shoal.etcd.client import Client
 from tests.shoal.etcd.processes import Cluster
 
-#: What is in ten objects of a cluster, and the bytes of each.
+#: The kind and size in bytes of each object in a repeating sequence of ten.
 KINDS: Final = (("pods", 2000),) * 3 + (("events", 700),) * 5 + (("leases", 400),) * 2
 
-#: Puts in a transaction, which may have 128; transactions under way.
+#: The number of puts per transaction (at most 128), and the number of concurrent transactions.
 BATCH, CLIENTS = 100, 4
 
-#: One key in so many is written again, so that there is something to compact.
+#: One in every `AGAIN` keys is rewritten, so that compaction has old revisions to remove.
 AGAIN: Final = 5
 
 
 def key(number: int) -> bytes:
-    """Return the name of an object."""
+    """Return the key of object `number`."""
     kind, _ = KINDS[number % len(KINDS)]
     return b"/registry/%b/namespace-%d/object-%08d" % (kind.encode(), number % 500, number)
 
 
 def value(number: int) -> bytes:
-    """Return an object: no two are alike, and they don't shrink."""
+    """Return a value that is unique to object `number`: a repeated 16-byte pattern."""
     _, size = KINDS[number % len(KINDS)]
     return (b"%016x" % (number * 0x9E3779B97F4A7C15 % (1 << 64))) * (size // 16)
 
 
 def fill(client: Client, numbers: range) -> None:
-    """Write objects."""
+    """Write the objects with the given numbers."""
 
     def write(first: int) -> None:
         part = numbers[first : first + BATCH]
@@ -60,7 +60,7 @@ def fill(client: Client, numbers: range) -> None:
 
 
 class Prober:
-    """A client that writes and reads all the time, and notes the longest wait."""
+    """A client that writes and reads continuously and records the longest latency."""
 
     def __init__(self, port: int) -> None:
         self._client = Client(f"127.0.0.1:{port}", waits=True)
@@ -76,18 +76,18 @@ class Prober:
                 began = perf_counter()
                 try:
                     self._client(method, key=b"probe", **fields)
-                except Exception as error:  # noqa: BLE001 - of gRPC, which has no base of its own
+                except Exception as error:  # noqa: BLE001 - any failed request is recorded
                     self.failures.append(str(error))
                 self.longest = max(self.longest, perf_counter() - began)
 
     def close(self) -> None:
-        """End."""
+        """Stop the client's thread."""
         self._over.set()
         self._thread.join()
 
 
 def memory(pid: int) -> str:
-    """Return the megabytes of a process, and how many of them aren't pages of files."""
+    """Return a process's resident and anonymous resident memory as a printable string."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     found = {
         line.split()[0]: int(line.split()[1]) for line in lines if "Rss" in line or "RSS" in line
@@ -96,7 +96,7 @@ def memory(pid: int) -> str:
 
 
 def jobs(cluster: Cluster, client: Client, keys: int) -> Iterator[tuple[str, Callable[[], Any]]]:
-    """Yield what operators do, and what an API server does when it starts."""
+    """Yield the tasks to measure: operator tasks, and an API server's initial read of all keys."""
 
     def read_all() -> None:
         after = b"/registry/"
@@ -129,7 +129,7 @@ def jobs(cluster: Cluster, client: Client, keys: int) -> Iterator[tuple[str, Cal
 
 
 def measure(program: list[str] | None, keys: int, servers: int) -> Iterator[tuple[str, str]]:
-    """Yield each job, and what it cost."""
+    """Yield each task's name and timings, followed by a row with the server's memory use."""
     with (
         tempfile.TemporaryDirectory() as folder,
         closing(Cluster(Path(folder), servers, program=program)) as cluster,
@@ -147,7 +147,7 @@ def measure(program: list[str] | None, keys: int, servers: int) -> Iterator[tupl
 
 
 def main() -> None:
-    """Measure as the command line says."""
+    """Parse the command line and run the benchmark."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", nargs="*", default=["etcd", "ours"])
     parser.add_argument("--keys", type=int, default=500_000)

@@ -1,8 +1,9 @@
-"""What ten times as many of a thing cost: processor time and memory at n and at 10 n.
+"""Measure how CPU time and memory grow when a workload grows from n to 10 n items.
 
-`python -m tests.benchmarks.bench_growth` prints the manual's table; names of rows choose some.
-Each figure is that of a process of its own, without sockets: the replicated state, the machine or
-the queue itself. Where the time for one grows with their number, the last column is far above 10.
+`python -m tests.benchmarks.bench_growth` prints the manual's table. Pass words from row names to
+select rows. Each measurement runs in a separate process and calls the store, state machine or queue
+directly, without sockets. The last column is far above 10 if the time per item grows with the
+number of items.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ from shoal.node.server.lock_queues import LockQueues
 from shoal.node.wire.responses import Answer
 from tests.benchmarks import growth_of_consul
 
-#: What is measured: it is called once, and what it needs was made before.
+#: The function to measure. Its input is prepared beforehand, and it is called once.
 Job = Callable[[], object]
 
 PEER = ("10.0.0.1", 7946)
@@ -64,7 +65,7 @@ def keys_written(count: int) -> Job:
 
 
 def keys_read(count: int) -> Job:
-    """Read each key by its name, and all of them by their common prefix."""
+    """Read each key individually, then read all keys by their common prefix."""
     store = filled(count)
 
     def work() -> None:
@@ -76,7 +77,7 @@ def keys_read(count: int) -> Job:
 
 
 def snapshot(count: int) -> Job:
-    """Write a snapshot, and start from it."""
+    """Write a snapshot and restore a store from the snapshot."""
     store = filled(count)
 
     def work() -> Store:
@@ -91,7 +92,7 @@ def snapshot(count: int) -> Job:
 
 
 def watches(count: int) -> Job:
-    """Watch as many keys, and change each once."""
+    """Watch `count` keys, and change each key once."""
     store = Store()
     hub = Watches(store)
 
@@ -107,7 +108,7 @@ def watches(count: int) -> Job:
 
 
 def blocked_queries(count: int) -> Job:
-    """Let as many queries wait, each for a key, and answer each."""
+    """Start one blocking query for each of `count` keys, then write each key."""
     store = Store()
     hub = Watches(store)
 
@@ -123,7 +124,7 @@ def blocked_queries(count: int) -> Job:
 
 
 def sessions(count: int) -> Job:
-    """Open sessions with a key each, renew them, and let them all end."""
+    """Open sessions that own one key each, renew the sessions, and let them expire."""
 
     def work() -> Store:
         store = Store()
@@ -140,7 +141,7 @@ def sessions(count: int) -> Job:
 
 
 def keys_of_a_session(count: int) -> Job:
-    """Lock keys for one session, and end it."""
+    """Lock `count` keys with one session, then close the session."""
 
     def work() -> Store:
         store = Store()
@@ -154,7 +155,7 @@ def keys_of_a_session(count: int) -> Job:
 
 
 def queries_for_a_prefix(count: int) -> Job:
-    """Let as many queries wait for one prefix, and answer all at once."""
+    """Start `count` blocking queries on one prefix, and complete all of them with one write."""
     store = Store()
     hub = Watches(store)
 
@@ -169,13 +170,13 @@ def queries_for_a_prefix(count: int) -> Job:
 
 
 def deleted_tree(count: int) -> Job:
-    """Delete all keys with a prefix by one command."""
+    """Delete all keys under a prefix with one command."""
     store = filled(count)
     return lambda: store.apply(DeleteRange("app/"))
 
 
 def lock(count: int) -> Job:
-    """Let as many clients wait for one lock, and hand it from one to the next."""
+    """Queue `count` clients for one lock, and pass the lock from each client to the next."""
     store = Store()
     hub = Watches(store)
     queue = LockQueues(hub, lambda: 0.0)
@@ -211,7 +212,7 @@ def lock(count: int) -> Job:
 
 
 def members(count: int) -> Job:
-    """Learn of members by one exchange of states, and hear a newer record of each by gossip."""
+    """Merge `count` members from one push/pull, then receive a newer alive message for each."""
 
     def record(number: int, incarnation: int) -> Node:
         address = (f"10.{number >> 16}.{number >> 8 & 255}.{number & 255}", 7946)
@@ -233,7 +234,7 @@ def members(count: int) -> Job:
     return work
 
 
-#: What is measured, and the smaller number.
+#: Row name -> the function that prepares the job, and n.
 ROWS: dict[str, tuple[Callable[[int], Job], int]] = {
     "keys written": (keys_written, 100_000),
     "keys read, one by one and together": (keys_read, 100_000),
@@ -251,13 +252,13 @@ ROWS: dict[str, tuple[Callable[[int], Job], int]] = {
 
 
 def resident() -> float:
-    """Return the memory of this process in MiB."""
+    """Return this process's resident memory in MiB."""
     pages = int(Path("/proc/self/statm").read_text().split()[1])
     return pages * 4096 / 2**20
 
 
 def measure(name: str, count: int) -> tuple[float, float]:
-    """Return the CPU seconds of a job, and the MiB that its outcome takes beside its input."""
+    """Return a job's CPU seconds, and the MiB that its result occupies in addition to its input."""
     work = ROWS[name][0](count)
     gc.collect()
     before, begun = resident(), time.process_time()
@@ -270,7 +271,7 @@ def measure(name: str, count: int) -> tuple[float, float]:
 
 
 def measured(name: str, count: int, repeats: int) -> tuple[float, float]:
-    """Return the least of several processes."""
+    """Return the minimum time and minimum memory of `repeats` runs in separate processes."""
     words = [sys.executable, "-m", __spec__.name, "--one", name, str(count)]
     found = [json.loads(subprocess.check_output(words)) for _ in range(repeats)]
     return min(each[0] for each in found), min(each[1] for each in found)

@@ -1,17 +1,20 @@
-"""What the store does in a second, what it weighs, and how long its longest pause is.
+"""Measure the store's throughput, memory use and longest pause.
 
-Run `python -m tests.benchmarks.bench_kvstore`, with `--million` for a million keys too. CPU time
-of this process, the best of some rounds: repeats on a busy machine vary by a factor of two, so
-read it on an idle one. Commands are built before; keys come in shuffled order, values have 64
-bytes; history and prefix index are on, with the default limit of 10,000 changes. A plain dict and
-a `SortedDict` with the same keys and values are the ceiling beside it.
+Run `python -m tests.benchmarks.bench_kvstore`; add `--million` to also measure a million keys.
+Rates use this process's CPU time in the best of several rounds. Use an idle host, because results
+on a busy host vary by a factor of two. Commands are constructed beforehand, keys are shuffled, and
+values are 64 bytes long. History and the prefix index are enabled, with the default limit of 10,000
+changes. A plain `dict` and a `SortedDict` with the same keys and values give upper bounds.
 
-Targets at 100,000 keys: 400,000 updates, 300,000 creations, 2,000,000 gets, 200,000 lists of five
-keys; with 10,000 prefix watches 85 % of the updates. At a million: 200,000 updates, 550 bytes a
-key beyond key and value, no command longer than 20 ms while a snapshot streams. 10,000 sessions
-with three keys each expire without a pause over 20 ms. For scale, of the engines of the peers in
-one process and thread, at 100,000 keys: go-memdb 40,000 puts, etcd's mvcc 136,000, ZooKeeper's
-DataTree 183,000 creations and 547,000 updates.
+Targets with 100,000 keys, per second: 400,000 updates, 300,000 creations, 2,000,000 gets and
+200,000 listings of five keys. With 10,000 prefix watches, the target is 85 % of the update rate.
+Targets with a million keys: 200,000 updates per second, 550 bytes of overhead per key, and no
+command longer than 20 ms while a snapshot is streamed. Expiring 10,000 sessions with three keys
+each should cause no pause longer than 20 ms.
+
+For comparison, other storage engines reach these rates per second on one thread with 100,000 keys:
+go-memdb 40,000 puts, etcd's mvcc 136,000 puts, and ZooKeeper's DataTree 183,000 creations and
+547,000 updates.
 """
 
 from __future__ import annotations
@@ -51,7 +54,7 @@ def names(count: int) -> list[str]:
 
 
 def cpu(work: Callable[[], object]) -> float:
-    """Return the CPU seconds of a piece of work."""
+    """Return the CPU seconds that `work()` takes."""
     begin = time.process_time()
     work()
     return time.process_time() - begin
@@ -89,7 +92,7 @@ def report(name: str, count: int, seconds: Sequence[float], target: int | None =
 
 
 class Throughput:
-    """Seconds of each operation in each round."""
+    """Measures each operation and records its CPU seconds in each round."""
 
     def __init__(self, keys: list[str]) -> None:
         self.keys = keys
@@ -103,7 +106,7 @@ class Throughput:
         self.seconds.setdefault(name, []).append(cpu(work))
 
     def round(self) -> None:
-        """Run everything once."""
+        """Measure every operation once."""
         keys, lists = self.keys, directories(self.keys)
         store = Store()
         self.note("create", lambda: apply_all(store, self.creates))
@@ -128,7 +131,7 @@ class Throughput:
         self.peers(keys, lists)
 
     def peers(self, keys: list[str], lists: list[str]) -> None:
-        """Run the ceiling: structures without history, index, answers or checks."""
+        """Measure the upper bounds: mappings without history, index, results or validation."""
         plain: dict[str, bytes] = {}
         ordered: SortedDict[str, bytes] = SortedDict()
         for name, table in (("dict", plain), ("SortedDict", ordered)):
@@ -161,7 +164,7 @@ class Throughput:
 
 
 def directories(keys: list[str]) -> list[str]:
-    """Return the directories of some of the keys."""
+    """Return the parent directory of each of the first 20,000 keys."""
     return [key[: key.rfind("/") + 1] for key in keys[:20_000]]
 
 
@@ -169,17 +172,19 @@ def directories(keys: list[str]) -> list[str]:
 
 
 def watched(keys: list[str], rounds: int) -> None:
-    """Tell updates with and without prefix watches.
+    """Print the update rate with and without prefix watches.
 
-    The watches are elsewhere, or one of them hears each change; then who has news is asked for
-    at the end, which lets all changes wait, or every thousand updates, as a driver does.
+    Either no watch matches the updated keys, or exactly one watch matches each update.
+    `Watches.ready` is called either once at the end, so that all changes accumulate, or after every
+    1,000 updates, as a driver would call it.
     """
     watches = sorted({key[: key.rfind("/") + 1] for key in keys})[:WATCHES]
     below = set(watches)
     chosen = [key for key in keys if key[: key.rfind("/") + 1] in below]
     updates: list[list[Command]] = [[Put(key, value) for key in chosen] for value in (OTHER, VALUE)]
     many = f"update, {len(watches):,} prefix watches"
-    # The name of each case, what stands before the prefixes, and updates between two questions.
+    # Case name -> the string prepended to each watched prefix (None for no watches), and the number
+    # of updates between two calls of `ready`.
     cases: dict[str, tuple[str | None, int]] = {
         "update without watches": (None, len(chosen)),
         f"{many} elsewhere": ("elsewhere/", len(chosen)),
@@ -215,23 +220,23 @@ def watched(keys: list[str], rounds: int) -> None:
 
 
 def drain(hub: Watches) -> None:
-    """Poll every watch until it has nothing more."""
+    """Poll every ready watch until it has no more events."""
     for watch in hub.ready():
         while (batch := hub.poll(watch)) is not None:
             assert not getattr(batch, "final", False), batch
 
 
-# --- weight and pauses
+# --- memory and pauses
 
 
 def resident() -> int:
-    """Return the bytes of memory that this process has."""
+    """Return this process's resident memory in bytes."""
     pages = int(Path("/proc/self/statm").read_text().split()[1])
     return pages * os.sysconf("SC_PAGE_SIZE")
 
 
 def weigh(keys: list[str]) -> Store:
-    """Return a store with the keys, and tell what it weighs."""
+    """Return a store that contains `keys`, and print its memory overhead per key."""
     values = [b"%064d" % place for place in range(len(keys))]
     gc.collect()
     before = resident()
@@ -256,11 +261,11 @@ def longest(store: Store, commands: Sequence[Command], between: Callable[[], obj
 
 
 def pauses(store: Store, keys: list[str]) -> None:
-    """Tell how long a snapshot takes to begin, and the longest command while it streams."""
+    """Print the time to begin a snapshot, and the longest command while the snapshot streams."""
     commands: list[Command] = [Put(key, OTHER) for key in keys[:200_000]]
     commands[::10] = [Delete(key) for key in keys[:200_000:10]]
     commands[5::10] = [Put(f"{key}-new", OTHER) for key in keys[5:200_000:10]]
-    # The commands are not the store's: the collector shall not look at them.
+    # The commands belong to the benchmark, so exclude them from garbage collection.
     gc.collect()
     gc.freeze()
     begins = []
@@ -283,7 +288,7 @@ def pauses(store: Store, keys: list[str]) -> None:
 
 
 def expiry() -> None:
-    """Tell how long the longest of the ticks is that end ten thousand sessions."""
+    """Print the duration of the longest `Tick` while 10,000 sessions expire."""
     store = Store()
     for number in range(SESSIONS):
         store.apply(SessionOpen(f"s{number}", 10_000), now=0)

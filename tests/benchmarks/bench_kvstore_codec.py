@@ -1,14 +1,14 @@
-"""What commands, results and snapshots cost as bytes, and access decisions as answers.
+"""Measure the encoding of commands, results and snapshots, and the speed of ACL decisions.
 
-Run `python -m tests.benchmarks.bench_kvstore_codec`. CPU time of this process per operation, the
-median and the least of several runs; 64-byte values, keys as of a service's configuration. The
-target is 2 microseconds for a command each way. msgpack alone, on the same fields, is printed for
-comparison; nothing here fails.
+Run `python -m tests.benchmarks.bench_kvstore_codec`. Results are this process's CPU time per
+operation, as the median and minimum of several runs. Values are 64 bytes long, and keys resemble a
+service's configuration keys. The target is 2 microseconds to encode or decode a command. Plain
+msgpack on the same fields is printed for comparison. Missing a target is not an error.
 
-Snapshots are of a store with `--keys` keys. While one streams, hundred updates are applied
-between any two pieces. Targets: begun in 50 microseconds, no update longer than 20 milliseconds,
-500,000 entries restored a second. Restoring is told with and without the garbage collector, which
-a program may switch off meanwhile.
+The snapshot benchmark uses a store with `--keys` keys, and applies 100 updates after each snapshot
+chunk. The targets are 50 microseconds to begin a snapshot, no update longer than 20 milliseconds,
+and 500,000 restored entries per second. Restoring is measured with and without the garbage
+collector, because a program may disable the collector during a restore.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ RESULTS: dict[str, Result] = {
 
 
 def microseconds(operation: Callable[[], object], count: int, rounds: int) -> tuple[float, float]:
-    """Return the median and the least of the CPU time of one operation."""
+    """Return the median and minimum CPU time of one operation, in microseconds."""
     found = []
     for _ in range(rounds):
         gc.collect()
@@ -84,13 +84,13 @@ def microseconds(operation: Callable[[], object], count: int, rounds: int) -> tu
 
 
 def row(name: str, figures: tuple[float, float], note: str = "") -> None:
-    """Print a line."""
+    """Print one row of the table."""
     median, least = figures
     print(f"{name:34} {median:8.2f} {least:8.2f} {1e6 / median:12,.0f}  {note}")
 
 
 def bench_codec(count: int, rounds: int) -> None:
-    """Print what messages cost each way."""
+    """Print the time to encode and decode each command and result."""
     print(f"{'operation':34} {'median':>8} {'least':>8} {'a second':>12}  (us of CPU)")
     plain = (1, 1, NOW, None, KEY, VALUE)
     data = msgpack.packb(plain)
@@ -116,7 +116,7 @@ def bench_codec(count: int, rounds: int) -> None:
 
 
 def bench_acl(count: int, rounds: int) -> None:
-    """Print what decisions cost over 200 rules."""
+    """Print the time of ACL decisions under a policy with 200 rules."""
     rules = tuple(
         Rule("key", f"service/app-{i:03d}/" + "x" * (i % 12), Level.READ, prefix=True)
         for i in range(200)
@@ -136,7 +136,7 @@ def bench_acl(count: int, rounds: int) -> None:
 
 
 def bench_snapshot(keys: int) -> None:
-    """Print what a snapshot costs, and what it does to the writes meanwhile."""
+    """Print the cost of a snapshot and its effect on concurrent writes."""
     store = Store()
     names = [f"service/app-{i % 1000:03d}/config/key-{i:07d}" for i in range(keys)]
     for name in names:
@@ -153,7 +153,8 @@ def bench_snapshot(keys: int) -> None:
 
     Random(1).shuffle(names)
     updates = cycle([Put(name, bytes(32)) for name in names[:100_000]])
-    # What is there stays: looking at all of it again and again is not the store's pause.
+    # Freeze the existing objects, so that repeated scans by the garbage collector are not counted
+    # as pauses of the store.
     gc.collect()
     gc.freeze()
     stream, piece_times, alone, streaming = [], [], pauses(store, updates, 20_000), []
@@ -194,7 +195,7 @@ def bench_snapshot(keys: int) -> None:
 
 
 def pauses(store: Store, updates: Iterator[Put], count: int) -> list[float]:
-    """Return how long each of some updates takes, in seconds."""
+    """Apply `count` updates, and return the CPU seconds of each."""
     found = []
     for update in islice(updates, count):
         begin = time.process_time()
@@ -204,7 +205,7 @@ def pauses(store: Store, updates: Iterator[Put], count: int) -> list[float]:
 
 
 def main() -> None:
-    """Read the command line and measure."""
+    """Parse the command line and run the benchmark."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--count", type=int, default=50_000, help="operations in a run")
     parser.add_argument("--rounds", type=int, default=5, help="runs of each operation")

@@ -1,11 +1,12 @@
-"""How long the linearizability checker takes for 10,000 operations of 10 clients.
+"""Measure the linearizability checker on histories of 10,000 operations by 10 clients.
 
     python -m pytest tests/benchmarks/bench_linearizability.py
 
-Each round checks one history of registers that was recorded from a linearizable system with
-random delays: 40 % reads, 30 % writes, 30 % compare-and-sets, of five values or of values that
-are all different, over one key or ten. The illegal ones have one read, three quarters through,
-that answers what was never written. "lost" is the share of operations without an answer.
+Each round checks one register history, recorded from a linearizable system with random delays. The
+operations are 40 % reads, 30 % writes and 30 % compare-and-sets, on one key or ten keys. Values are
+chosen from five or from a million possibilities. In an illegal history, one read, three quarters of
+the way through, returns a value that was never written. `lost` is the fraction of operations that
+get no response.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ OPERATIONS = 10_000
 
 
 def with_a_wrong_read(history: list[Operation]) -> list[Operation]:
-    """Return a history with one answer that nothing explains."""
+    """Return a copy of `history` in which one read returns a value that was never written."""
     wrong = next(
         place
         for place in range(3 * len(history) // 4, len(history))
@@ -60,7 +61,7 @@ def test_an_illegal_history_with_its_window(benchmark: Any, keys: int, values: i
 
 
 def test_giving_up(benchmark: Any) -> None:
-    """What the default limit costs: lost operations of one key and an answer nothing explains."""
+    """Measure the default search limit, using one key, lost operations and one invalid read."""
     history = with_a_wrong_read(register_history(Random(1), OPERATIONS, lost=0.01))
 
     report: Report = benchmark.pedantic(check, (Registers(), history), rounds=1)

@@ -1,13 +1,14 @@
-"""A replicated store of three servers on this machine, beside an etcd of three.
+"""Compare a three-server Shoal cluster with a three-server etcd cluster on this host.
 
     python -m tests.benchmarks.bench_node
     python -m tests.benchmarks.bench_node --jobs writes:1
 
-Needs the Debian package `etcd-server` and PyPI's `grpcio`. Both keep their logs in the same file
-system and sync before each answer, with their defaults. Each is asked by one client on one
-connection to its leader, with so many calls under way: ours by `shoal.Node`, etcd by gRPC, its own
-protocol, with messages made by hand. Both take turns within each round; the table has medians, and
-the processor time that the three servers together take for a call.
+Requires the Debian package `etcd-server` and PyPI's `grpcio`. Both systems use their default
+settings, store their logs on the same file system, and sync before responding to a write. One
+client sends the given number of concurrent requests over one connection to the leader. Shoal's
+client is `shoal.Node`. etcd's client uses gRPC with manually encoded messages. The systems
+alternate within each round. The table shows the median request rate and the median CPU time per
+request, summed over the three servers.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ JOBS = "writes:1,writes:16,writes:64,reads:1,reads:16,reads:64"
 
 KEYS = 10_000
 
-#: Seconds until three servers must answer.
+#: Timeout in seconds for a cluster to start responding.
 PATIENCE = 60.0
 
 NUMBERS = count()
@@ -53,7 +54,7 @@ Job: TypeAlias = tuple[str, int]
 
 @contextmanager
 def running(commands: list[list[str]], folder: Path) -> Iterator[list[int]]:
-    """Run processes, with their output in files; yield their ids."""
+    """Start the processes with their output redirected to files, and yield their process IDs."""
     processes: list[subprocess.Popen[bytes]] = []
     try:
         for number, command in enumerate(commands):
@@ -67,12 +68,12 @@ def running(commands: list[list[str]], folder: Path) -> Iterator[list[int]]:
 
 
 def key_of(number: int) -> str:
-    """Return one of the keys, which are written and read in turn."""
+    """Return the key for request `number`. Requests cycle through `KEYS` keys."""
     return f"key/{number % KEYS:06}"
 
 
 def value_of(number: int) -> bytes:
-    """Return a value of 100 bytes that no key had before."""
+    """Return a 100-byte value that is unique to request `number`."""
     return b"%0100d" % number
 
 
@@ -80,7 +81,7 @@ def value_of(number: int) -> bytes:
 
 
 def start_etcd(folder: Path) -> tuple[list[list[str]], list[str]]:
-    """Return the commands of three servers, and where they serve."""
+    """Return the command lines and client URLs of three etcd servers."""
     names = ["e1", "e2", "e3"]
     clients = [f"http://{text(free_address())}" for _ in names]
     peers = [f"http://{text(free_address())}" for _ in names]
@@ -100,13 +101,13 @@ def start_etcd(folder: Path) -> tuple[list[list[str]], list[str]]:
 
 
 def etcd_status(url: str) -> dict[str, Any]:
-    """Return what a server says of itself."""
+    """Return an etcd server's status response."""
     with urlopen(Request(f"{url}/v3/maintenance/status", b"{}"), timeout=2) as answer:
         return dict(json.load(answer))
 
 
 async def find_etcd_leader(urls: list[str]) -> str:
-    """Return host and port of the server that leads."""
+    """Wait for an etcd leader, and return its host and port."""
     until = time.monotonic() + PATIENCE
     while time.monotonic() < until:
         for url in urls:
@@ -121,12 +122,12 @@ async def find_etcd_leader(urls: list[str]) -> str:
 
 
 def field(number: int, data: bytes) -> bytes:
-    """Return a field of bytes in protobuf's encoding, shorter than 128 of them."""
+    """Encode a protobuf `bytes` field. `data` must be shorter than 128 bytes."""
     return bytes((number << 3 | 2, len(data))) + data
 
 
 def etcd_calls(channel: grpc.aio.Channel) -> tuple[Call, Call]:
-    """Return how to write and how to read a key."""
+    """Return a function that writes a key and a function that reads a key."""
     put = channel.unary_unary("/etcdserverpb.KV/Put")
     get = channel.unary_unary("/etcdserverpb.KV/Range")
     return (
@@ -135,11 +136,11 @@ def etcd_calls(channel: grpc.aio.Channel) -> tuple[Call, Call]:
     )
 
 
-# --- ours
+# --- Shoal
 
 
 def start_shoal(folder: Path) -> tuple[list[list[str]], list[str]]:
-    """Return the commands of three servers, and where they listen."""
+    """Return the command lines and addresses of three Shoal servers."""
     addresses = [text(free_address()) for _ in range(3)]
     commands = [
         [
@@ -157,18 +158,19 @@ def start_shoal(folder: Path) -> tuple[list[list[str]], list[str]]:
 
 @frozen
 class Side:
-    """One of the two.
+    """One of the two clusters under comparison.
 
     Attributes:
-        calls: How to write and to read, by the name of the load.
-        processes: The ids of the servers.
+
+        calls: The request functions, under the keys "writes" and "reads".
+        processes: The servers' process IDs.
     """
 
     calls: dict[str, Call]
     processes: list[int]
 
     def used(self) -> float:
-        """Return how many seconds of processor time the servers have taken."""
+        """Return the total CPU seconds that the servers have used."""
         ticks = 0
         for process in self.processes:
             fields = Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()
@@ -177,7 +179,7 @@ class Side:
 
 
 async def rate(call: Call, clients: int, seconds: float) -> float:
-    """Return how many calls a second are answered when so many are under way."""
+    """Return the completed calls per second with `clients` concurrent callers."""
     done = 0
     began = time.perf_counter()
     until = began + seconds
@@ -193,7 +195,7 @@ async def rate(call: Call, clients: int, seconds: float) -> float:
 
 
 async def measure(jobs: list[Job], rounds: int, seconds: float, folder: Path) -> None:
-    """Start both clusters, let them take turns, and print the medians."""
+    """Start both clusters, measure them alternately, and print the medians."""
     ours, theirs = folder / "shoal", folder / "etcd"
     ours.mkdir()
     theirs.mkdir()
@@ -240,7 +242,7 @@ async def take_turns(sides: dict[str, Side], jobs: list[Job], rounds: int, secon
 
 
 def main() -> None:
-    """Measure as the command line says."""
+    """Parse the command line and run the benchmark."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--seconds", type=float, default=1.0, help="for each figure of a round")

@@ -1,10 +1,10 @@
-"""What a call costs an application that has the only server of a store in its own process.
+"""Measure calls to a single-server store that is embedded in the application's process.
 
     python -m tests.benchmarks.bench_node_embedded
 
-For each load it prints the calls a second, the median time of one in microseconds,
-and the processor time of the whole process for a call, which others' load disturbs less. It uses
-only what every release has: with another one on `PYTHONPATH` it measures that.
+For each workload, the benchmark prints calls per second, median latency in microseconds, and the
+process's CPU time per call. CPU time is less sensitive to other load on the host. The benchmark
+uses only APIs that exist in every release, so it can measure another release on `PYTHONPATH`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ CALLERS = (1, 64)
 
 
 async def measure(call: Callable[[], Awaitable[object]], callers: int, seconds: float) -> str:
-    """Return the figures of a call that so many coroutines make again and again."""
+    """Run `call` in `callers` concurrent loops; return the formatted rate, latency and CPU time."""
     took: list[float] = []
     began, used = time.perf_counter(), time.process_time()
 
@@ -39,7 +39,7 @@ async def measure(call: Callable[[], Awaitable[object]], callers: int, seconds: 
 
 
 async def main() -> None:
-    """Measure as the command line says."""
+    """Parse the command line and run the benchmark."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=float, default=2.0, help="for each line")
     seconds = parser.parse_args().seconds

@@ -1,4 +1,4 @@
-"""Replicated objects on three servers, each in its own process. Nothing fails on a figure.
+"""Benchmark replicated objects on three servers, each in a separate process.
 
     python -m tests.benchmarks.bench_objects           calls per second, compared with PySyncObj
     python -m tests.benchmarks.bench_objects stalls    a 200 MB snapshot and a five-second command
@@ -80,7 +80,7 @@ async def provoke_stalls(node, shop, term):
     await shop.call(Inventory.grow, 1_900_000)
     while state.snapshot is None or state.snapshot.size < 200e6:
         await shop.call(Inventory.add, "pen", 1)
-    end = time.monotonic() + 15  # for the disks, and for the snapshots of the followers
+    end = time.monotonic() + 15  # wait for disk writes and the followers' snapshots
     while time.monotonic() < end:
         await shop.call(Inventory.add, "pen", 1)
     return (

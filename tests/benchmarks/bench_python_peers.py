@@ -1,14 +1,14 @@
-"""Shoal's memberlist beside the Python packages that do the same, in one run.
+"""Compare Shoal's memberlist with other Python SWIM packages in one run.
 
-Run `python -m tests.benchmarks.bench_python_peers`. It installs `swim-protocol` and `swim-p2p`
-from the package index into a temporary virtual environment and measures each row there, in a
-process of its own, one process at a time, our own row first. Where that is impossible the cell is
-a dash, the reason is printed below the table, and nothing fails. All traffic stays on 127.0.0.1.
-How each side is measured is its module in `tests.benchmarks.peers`.
+Run `python -m tests.benchmarks.bench_python_peers`. The benchmark installs `swim-protocol` and
+`swim-p2p` into a temporary virtual environment. Each measurement runs in a separate process, one
+process at a time, starting with Shoal. If a measurement is impossible, its cell shows a dash and
+the reason is printed below the table. All traffic stays on 127.0.0.1. Each package has a module in
+`tests.benchmarks.peers` that measures it.
 
-What is measured on each side stands in `NOTES`, which is printed with the table. The rule: the
-package's own code takes each packet as bytes and gives its answer as bytes, by the shortest way
-that exists through that code.
+`NOTES`, which is printed with the table, describes each measurement. In every case, the package's
+own code receives a packet as bytes and returns its response as bytes, by the shortest available
+code path.
 """
 
 from __future__ import annotations
@@ -31,22 +31,22 @@ from tests.benchmarks.peers.measuring import REPEATS, Figures, Measures
 
 ROOT = Path(__file__).resolve().parents[2]
 
-#: Seconds: for an installation, for a process.
+#: Timeouts in seconds for installing a package and for one measurement process.
 INSTALL_TIMEOUT, PROCESS_TIMEOUT = 60.0, 60.0
 
 
 class Side(Protocol):
-    """A module that measures one side."""
+    """A module that measures one package."""
 
     __name__: str
     MEASURES: Measures
 
 
-#: The columns; the peers under the names that the package index has them by.
+#: The table's columns. The other packages appear under their PyPI names.
 PEERS: dict[str, Side] = {"swim-protocol": swim_protocol, "swim-p2p": swim_p2p}
 SIDES: dict[str, Side] = {"Shoal": shoal, **PEERS}
 
-#: Rows and how their figures are printed; a heading has no form.
+#: Each row's name and format specification. A heading has an empty specification.
 ROWS = [
     ("CPU us per packet: median (least)", ""),
     ("ping in, ack out", ".2f"),
@@ -99,7 +99,7 @@ transport binds all interfaces; here it is held to loopback.
 
 
 def measured(python: Path, side: Side, name: str) -> Figures | str:
-    """Measure in a process of its own; return the reason where that fails."""
+    """Run one measurement in a separate process; return the results or the reason for failure."""
     command = [str(python), "-m", side.__name__, name]
     try:
         done = subprocess.run(
@@ -124,7 +124,7 @@ def last_line(text: str) -> str:
 
 
 def install(python: Path, package: str) -> str:
-    """Install a peer; return its version, or the reason why not after a dash."""
+    """Install a package and return its version. On failure, return "- " followed by the reason."""
     pip = [str(python), "-m", "pip", "--disable-pip-version-check", "--no-input", "--quiet"]
     ask = f"import importlib.metadata as m; print(m.version({package!r}))"
     try:
@@ -145,7 +145,7 @@ def install(python: Path, package: str) -> str:
 
 
 def interpreters(folder: str) -> dict[str, Path | str]:
-    """Return what runs each side, or the reason why it can't be run."""
+    """Return each package's Python interpreter, or the reason why the package cannot run."""
     result: dict[str, Path | str] = {"Shoal": Path(sys.executable)}
     python = Path(folder, "bin", "python")
     try:
@@ -167,7 +167,7 @@ def cell(figures: list[float] | None, form: str) -> str:
 
 
 def gather(pythons: dict[str, Path | str]) -> tuple[dict[tuple[str, str], list[float]], list[str]]:
-    """Measure everything; return the figures by side and row, and the reasons for dashes."""
+    """Return all results by package and row, and the reasons for missing results."""
     figures: dict[tuple[str, str], list[float]] = {}
     reasons: dict[str, None] = {}
     for name in shoal.MEASURES:

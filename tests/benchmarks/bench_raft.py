@@ -1,15 +1,16 @@
-"""What raft costs in one process: throughput, latency, elections, memory, many groups.
+"""Measure `raft` in one process: throughput, latency, elections, memory and many groups.
 
-Run `python -m tests.benchmarks.bench_raft`; names of sections choose some of them. Three servers,
-leader elected, messages handed over as objects and oldest first, no disk: each `Persist` is
-reported as soon as it is fetched. A batch of proposals is handed over, messages are delivered
-until all is quiet, and again; at the end all three have applied everything. All three servers'
-work is counted, the median and the least of several runs, in CPU time of this process.
+Run `python -m tests.benchmarks.bench_raft`; pass section names to select sections. The workload has
+three servers and an elected leader. Messages are delivered as objects in FIFO order. There is no
+disk: each `Persist` is acknowledged as soon as it is polled. The benchmark repeatedly proposes a
+batch and delivers messages until none remain, so that all three servers apply every entry. Results
+are this process's CPU time for all three servers, as the median and minimum of several runs.
 
-Beside it stand figures of other libraries on the same workload, measured on two cores with
-CPython 3.11.7, Go 1.27 and Rust 1.95 (etcd-io/raft after v3.7.0 with one MsgProp a batch,
-tikv/raft-rs 0.7 with batch_append, hashicorp/raft 1.7.3, PySyncObj 0.3.17, rraft-py 0.2.27). The
-last section, `builds`, measures the compiled build and PySyncObj here. Nothing fails on a figure.
+The output includes recorded results of other libraries on the same workload, measured on two cores
+with CPython 3.11.7, Go 1.27 and Rust 1.95. The libraries are etcd-io/raft after v3.7.0 with one
+MsgProp per batch, tikv/raft-rs 0.7 with batch_append, hashicorp/raft 1.7.3, PySyncObj 0.3.17 and
+rraft-py 0.2.27. The last section, `builds`, measures the compiled build and PySyncObj on this host.
+Missing a target is not an error.
 """
 
 from __future__ import annotations
@@ -33,8 +34,8 @@ from tests.benchmarks import raft_builds
 
 NAMES = ("n1", "n2", "n3")
 
-#: Entries per second of others by batch: etcd-raft, raft-rs, hashicorp, PySyncObj, rraft-py; then
-#: what is asked of this package, at least and at best.
+#: Batch size -> entries per second of etcd-raft, raft-rs, hashicorp, PySyncObj and rraft-py,
+#: followed by this package's minimum target and stretch target.
 OTHERS = {
     1: (105_000, 271_000, 37_000, 16_300, 6_600, 45_000, 90_000),
     16: (640_000, 917_000, 231_000, 86_000, 51_000, 400_000, 800_000),
@@ -59,7 +60,7 @@ class Group:
             self.pump(server, 0.0)
 
     def pump(self, server: Raft, now: float) -> None:
-        """Take what a server puts out."""
+        """Process all pending outputs of `server`."""
         poll, network = server.poll, self.network
         while (output := poll()) is not None:
             kind = type(output)
@@ -71,7 +72,7 @@ class Group:
                 self.applied[server.id] += len(output.entries.payloads)  # type: ignore[union-attr]
 
     def run(self, now: float) -> None:
-        """Deliver messages until all is quiet."""
+        """Deliver messages until none remain."""
         network, servers, pump, codec = self.network, self.servers, self.pump, self.codec
         while network:
             message = network.popleft()
@@ -82,7 +83,7 @@ class Group:
             pump(server, now)
 
     def elect(self, now: float = 0.0) -> Raft:
-        """Have the first server elected."""
+        """Elect `n1` and return that server."""
         leader = self.servers["n1"]
         leader.campaign(now)
         self.pump(leader, now)
@@ -92,7 +93,7 @@ class Group:
 
 
 def per_entry(batch: int, size: int, *, codec: bool = False, repeats: int = 100) -> list[float]:
-    """Return CPU seconds per entry, sorted; a measurement takes some 5 ms."""
+    """Return each repetition's CPU seconds per entry, sorted. A repetition takes about 5 ms."""
     group = Group(Config(), codec=codec)
     leader = group.elect()
     rounds = 200 if batch < 256 else 100
@@ -125,7 +126,7 @@ def throughput() -> None:
 
 
 def latency() -> None:
-    """Print how long one proposal takes until its leader has applied it."""
+    """Print the time from a proposal until the leader has applied the entry."""
     group = Group(Config())
     leader = group.elect()
     found = []
@@ -146,7 +147,7 @@ def latency() -> None:
 
 
 def election() -> None:
-    """Print what an election costs."""
+    """Print the CPU time of an election, with and without pre-vote."""
     found = []
     for number in range(300):
         group = Group(Config(), seed=number)
@@ -169,7 +170,7 @@ def election() -> None:
 
 
 def memory() -> None:
-    """Print bytes for each entry and server beyond the payload."""
+    """Print the memory overhead per entry and server, excluding the payload."""
     group = Group(Config())
     leader = group.elect()
     count = 100_000
@@ -189,7 +190,7 @@ def memory() -> None:
 
 
 def resident() -> int:
-    """Return the bytes of memory that this process has, where the system tells; else 0."""
+    """Return this process's resident memory in bytes, or 0 if `/proc` is unavailable."""
     with contextlib.suppress(OSError):
         pages = int(Path("/proc/self/statm").read_text(encoding="ascii").split()[1])
         return pages * os.sysconf("SC_PAGE_SIZE")
@@ -197,7 +198,7 @@ def resident() -> int:
 
 
 def groups(count: int = 10_000) -> None:
-    """Print what many idle groups cost, in this process: nothing is extrapolated."""
+    """Create `count` idle groups in this process, and print their memory use and CPU time."""
     config = Config(quiescence=True)
     gc.collect()
     before = resident()
@@ -240,7 +241,7 @@ SECTIONS: dict[str, Callable[[], None]] = {
 
 
 def main() -> None:
-    """Print the sections that are asked for, or all."""
+    """Run the selected sections, or all sections by default."""
     parser = argparse.ArgumentParser(description=__doc__, allow_abbrev=False)
     parser.add_argument("sections", nargs="*", choices=[*SECTIONS, []], default=[])
     for name in parser.parse_args().sections or SECTIONS:

@@ -1,9 +1,10 @@
-"""What bytes cost: `python -m tests.benchmarks.bench_raft_codec`.
+"""Measure Raft's message codec, write-ahead log and client sessions.
 
-Entries a second through the codec, each way, and through the write-ahead log, each way; messages
-without entries; sessions. Best of several rounds of process time, garbage collection included.
-Targets on one core: 300,000 entries a second each way in batches of 256 through the codec,
-200,000 into the log.
+Run `python -m tests.benchmarks.bench_raft_codec`. The benchmark reports entries per second for
+encoding, decoding, log writes and log recovery. It also measures messages without entries, and
+session commands. Results are CPU time, including garbage collection, in the best of several rounds.
+The targets on one core are 300,000 entries per second for encoding and for decoding batches of 256,
+and 200,000 entries per second for log writes.
 """
 
 from __future__ import annotations
@@ -27,13 +28,13 @@ LOG = bytes(range(16))
 
 
 def batch(count: int, size: int) -> Entries:
-    """Return entries of one term, with payloads that differ."""
+    """Return `count` entries of one term, with distinct payloads of `size` bytes."""
     payloads = (b"%08d" % number for number in range(count))
     return Entries(1, ((1, TERM),), tuple(payload.ljust(size, b".") for payload in payloads))
 
 
 def best(run: Callable[[], object], *, seconds: float) -> float:
-    """Return the CPU seconds that one run takes at best."""
+    """Return the CPU seconds per call of `run` in the best of nine rounds."""
     start, runs = process_time(), 0
     while process_time() - start < seconds / 10 or runs < 3:
         run()
@@ -48,7 +49,7 @@ def best(run: Callable[[], object], *, seconds: float) -> float:
 
 
 def new_writer() -> tuple[WalWriter, bytes]:
-    """Return a writer of a new log, and what its segment begins with."""
+    """Return a writer for a new log, and the initial bytes of its first segment."""
     writer = WalWriter(Recovery().finish(), log_id=LOG)
     begin = writer.begin_segment()
     writer.synced(writer.last_number)
@@ -56,7 +57,7 @@ def new_writer() -> tuple[WalWriter, bytes]:
 
 
 def log_of(entries: Entries, groups: int) -> bytes:
-    """Return a segment with so many `Persist`s."""
+    """Return a segment that contains `groups` `Persist` batches."""
     writer, log = new_writer()
     count = len(entries)
     parts = [log]
@@ -68,7 +69,7 @@ def log_of(entries: Entries, groups: int) -> bytes:
 
 
 def recover(log: bytes) -> int:
-    """Return how many entries a log has."""
+    """Recover a log and return its number of entries."""
     recovery = Recovery()
     recovery.begin(1)
     recovery.feed(log)
@@ -76,7 +77,7 @@ def recover(log: bytes) -> int:
 
 
 def show(what: str, count: int, seconds: float) -> None:
-    """Print one figure."""
+    """Print one result."""
     print(f"{what:<42} {seconds / count * 1e6:8.3f} us   {count / seconds:14,.0f} /s")
 
 
@@ -99,7 +100,7 @@ def bench_entries(count: int, size: int, seconds: float) -> None:
 
 
 def bench_messages(seconds: float) -> None:
-    """Measure messages without entries, alone and for many groups together."""
+    """Measure messages without entries, individually and batched for many groups."""
     for message in (
         AppendEntriesResponse("n1", "n2", TERM, rejected=False, index=1000),
         Heartbeat("n2", "n1", TERM, 1000, 1000, 9),
@@ -124,7 +125,7 @@ def bench_messages(seconds: float) -> None:
 
 
 def bench_sessions(seconds: float) -> None:
-    """Measure commands of sessions, the table's part only."""
+    """Measure the session table's overhead per command."""
     count = 5000
     requests = [encode_request(Register())]
     requests += [
@@ -141,7 +142,7 @@ def bench_sessions(seconds: float) -> None:
 
 
 def main() -> None:
-    """Print all figures."""
+    """Print all results."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--seconds", type=float, default=0.5, help="for each figure, about")
     seconds = parser.parse_args().seconds / 10

@@ -1,18 +1,18 @@
-"""What a user event costs one machine: decode, recognise repeats, queue, deliver.
+"""Measure one member's cost of decoding, deduplicating, queueing and delivering user events.
 
-`python -m tests.benchmarks.bench_serfevents` prints one table; each figure is the best of three
-runs, in CPU time. Read it on an idle machine: repeats under load vary by a factor of two. The
-target is 50,000 events a second, delivered and passed on.
+`python -m tests.benchmarks.bench_serfevents` prints one table. Each result is the CPU time of the
+best of three runs. Use an idle host, because results under load vary by a factor of two. The target
+is 50,000 events per second, delivered and rebroadcast. The rows are:
 
-- `new`: each event is new; it is delivered, and a broadcast put out and reported as finished.
-- `heard 8 times`: the same, but each comes seven times more, as gossip to three does; counted are
-  payloads.
-- `coalesced`: each event is new; the agent's windows gather them by name.
-- `fired`: our own.
-- `replayed`: in states of 512 events, as push/pulls bring them to a newcomer.
-- `intents`: join intents of 1,000 members, each newer than the last of its member.
-- `queries`: queries of another, each acknowledged and answered.
-- `state`, `merge`: one side of a push/pull of a member that knows 1,000 others, with 512 events.
+    new: Each event is new, so it is delivered and rebroadcast.
+    heard 8 times: Like `new`, but each event arrives eight times, as with a gossip fan-out of
+        three. The rate counts received payloads.
+    coalesced: Each event is new, and the agent's configuration coalesces events by name.
+    fired: The local member fires the events.
+    replayed: Events arrive in push/pull states of 512 events, as they do at a new member.
+    intents: Join intents of 1,000 members, each newer than that member's previous intent.
+    queries: Another member's queries, each of which gets an acknowledgement and a response.
+    state, merge: The two halves of a push/pull with 1,000 members and 512 events.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from serfevents import (
 from serfevents.wire.codec import encode_join, encode_query, encode_user_event
 from serfevents.wire.messages import FLAG_ACK, JoinIntent, Query, UserEvent
 
-#: Events a second that one machine must take.
+#: The number of events per second that one member must process.
 TARGET = 50_000
 SOURCE = ("10.0.0.2", 7946)
 META = encode_tags({"role": "web"}, 5)
@@ -42,7 +42,7 @@ VERSIONS = bytes((1, 5, 2, 2, 5, 5))
 
 
 def machine(members: int = 1, config: Config = Config()) -> SerfEvents:  # noqa: B008 -- frozen
-    """Return a member that knows some others."""
+    """Return a member whose member list has `members` entries, including itself."""
     made = SerfEvents("n0", ("10.0.0.1", 7946), config, rng=random.Random(1), now=0.0)
     for number in range(1, members):
         address = (f"10.1.{number >> 8}.{number & 255}", 7946)
@@ -61,7 +61,7 @@ def payloads(count: int) -> list[bytes]:
 
 
 def drain(made: SerfEvents, now: float) -> tuple[int, int]:
-    """Do what a driver does with outputs; return how many were events and broadcasts."""
+    """Process outputs as a driver would; return the numbers of events and broadcasts."""
     events = broadcasts = 0
     while (output := made.poll()) is not None:
         if isinstance(output, UserEventReceived):

@@ -1,16 +1,14 @@
-"""How fast the simulator runs, and how much of a cluster fits into one process.
+"""Measure the simulator's speed, and the memory that a large cluster needs in one process.
 
-`python -m tests.benchmarks.bench_simulator` prints two tables:
+`python -m tests.benchmarks.bench_simulator` prints two tables. The first shows the speed of 1,000
+complete members without faults, as a multiple of real time. All members start with the full member
+list. The first 30 virtual seconds are shown separately, because they include each member's first
+push/pull. The second table covers 10,000 complete members for 60 virtual seconds with one crash. It
+shows wall time, memory, and when the first and last members detected the crash.
 
-- 1,000 full members without faults, as a factor of real time, from a warm start. The first thirty
-  virtual seconds hold everybody's first push/pull and are shown apart.
-- 10,000 full members, 60 virtual seconds, one crash: wall time, memory, and when the first and
-  the last heard of it.
-
-Invariants and the trace are off, compression too (the LZW in Python would be what is measured;
-the peer's figures are without it as well). Beside it stands what was measured of Go's
-memberlist: 500 members in one process need 20 real seconds to converge and 84 to 145 us of CPU
-for a member's second.
+Invariant checks and tracing are disabled. Compression is disabled too, because LZW in Python would
+dominate the result. For comparison, 500 members of Go's memberlist in one process, also without
+compression, need 20 real seconds to converge and 84 to 145 us of CPU per member-second.
 """
 
 from __future__ import annotations
@@ -24,12 +22,12 @@ from collections.abc import Sequence
 from memberlist import Config
 from memberlist.testing import Cluster
 
-#: What was measured for hashicorp/memberlist 0.6.0, LZW off: CPU us per member-second.
+#: The recorded CPU us per member-second of hashicorp/memberlist 0.6.0, without LZW.
 GO = "84-145"
 
 
 def quiet(members: int, seed: int) -> Cluster:
-    """Return a warm cluster without checks, trace and compression, frozen for the collector."""
+    """Return a converged cluster without checks, tracing or compression, after `gc.freeze()`."""
     gc.disable()
     config = Config.lan(compression=False)
     cluster = Cluster(seed=seed, config=config, trace=False, check=False)
@@ -41,7 +39,7 @@ def quiet(members: int, seed: int) -> Cluster:
 
 
 def memory() -> float:
-    """Return the most memory that the process ever had, MiB."""
+    """Return this process's peak resident memory in MiB."""
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
 
 
@@ -64,7 +62,7 @@ def speed(members: int, seed: int) -> None:
 
 
 def crowd(members: int, seed: int, seconds: int = 60) -> None:
-    """Print what a crash among very many members costs to simulate, and how it was seen."""
+    """Simulate a crash in a large cluster, and print the simulation's cost and detection times."""
     begin = time.perf_counter()
     cluster = quiet(members, seed)
     started = time.perf_counter() - begin

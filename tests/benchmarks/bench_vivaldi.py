@@ -1,9 +1,10 @@
-"""What an update, a distance and a ranking cost: `pytest tests/benchmarks/bench_vivaldi.py`.
+"""Measure updates, distances and rankings: `pytest tests/benchmarks/bench_vivaldi.py`.
 
-Eight dimensions, settled nodes, warm filters. Read the minimum, on an idle machine: repeats
-under load vary by a factor of two. Targets on CPython 3.11: 2.6 us for an update of Serf's
-profile, 3.5 us for the default one, 0.3 us for a distance, 5 ms to rank 10,000 peers; Go
-takes 0.84 us and 0.04 us.
+Coordinates have eight dimensions and have converged, and the latency filters are full. Use the
+minimum time on an idle host, because results under load vary by a factor of two. The targets on
+CPython 3.11 are 2.6 us for an update with Serf's profile, 3.5 us with the default profile, 0.3 us
+for a distance, and 5 ms to rank 10,000 peers. The Go implementation takes 0.84 us for an update and
+0.04 us for a distance.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ PEERS = 50
 
 
 def settled(config: Config) -> tuple[Client, list[tuple[str, Coordinate, float]]]:
-    """Return a settled node and one sample of each of its peers."""
+    """Return a converged node and one sample for each of its peers."""
     model = internet(PEERS + 1, Random(1))
     simulation = Simulation(model, lambda i: Client(config, rng=Random(i)), rng=Random(2))
     simulation.run(500)

@@ -1,7 +1,7 @@
-"""Three-server clusters of etcd, ZooKeeper and Consul: Shoal's servers, or the originals.
+"""Start three-server etcd, ZooKeeper and Consul clusters, using Shoal or the upstream servers.
 
-Both kinds get the same flags and configuration files. Each server has a loopback address of its
-own, which needs Linux, and listens on its system's standard ports.
+Both implementations get the same flags and configuration files. Each server has a separate loopback
+address, which requires Linux, and listens on its system's standard ports.
 """
 
 import json

@@ -61,7 +61,7 @@ async def share(kind: str, agent: Solo) -> float:
     port = server.sockets[0].getsockname()[1]
     await register(client, kind, port)
     renewing = asyncio.create_task(renew(client)) if kind == "TTL" else None
-    await asyncio.sleep(1.2 * INTERVAL)  # until each has run once
+    await asyncio.sleep(1.2 * INTERVAL)  # until every check has run once
     before, began = used([process]), loop.time()
     await asyncio.sleep(INTERVAL)
     found = (used([process]) - before) / (loop.time() - began)

@@ -1,7 +1,8 @@
-"""How soon a crash is known, by size of the cluster and preset, in virtual time.
+"""Measure crash detection in virtual time, by cluster size and preset.
 
-`python -m tests.benchmarks.crash_times` prints seconds until the first member declares a crashed
-one failed, and until all know. Medians of several crashes; the same seed prints the same table.
+`python -m tests.benchmarks.crash_times` prints the seconds until the first member, and until every
+member, considers a crashed member failed. Results are medians of several crashes. The output is
+deterministic for a given seed.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ PRESETS = {"local": Config.local, "lan": Config.lan, "wan": Config.wan}
 
 
 def crash(preset: str, members: int, *, seed: int) -> tuple[float, float]:
-    """Return the seconds from one crash to its first verdict, and to the last member's knowing."""
+    """Return the seconds from a crash until the first and the last member detect the failure."""
     cluster = Cluster(seed=seed, config=PRESETS[preset](), trace=False, check=False)
     victim = cluster.start(members)[-1]
     cluster.run(5.0 + 5 * cluster.rng.random())

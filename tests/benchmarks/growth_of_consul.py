@@ -1,4 +1,4 @@
-"""The jobs of `bench_growth` with Consul's records, and with the services of an agent."""
+"""The `bench_growth` jobs for Consul's replicated state and an agent's local services."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def registration(node: str, name: str, id_: str) -> dict[str, Any]:
 
 
 def registered(count: int, nodes: int) -> State:
-    """Return a state with as many services of one name, on so many nodes."""
+    """Return a state with `count` instances of one service, spread over `nodes` nodes."""
     state = State()
     for number in range(count):
         entry = registration(f"node{number % nodes}", "web", f"web{number}")
@@ -36,7 +36,7 @@ def registered(count: int, nodes: int) -> State:
 
 
 def registrations(count: int) -> Callable[[], object]:
-    """Register nodes with a service each, and ask once for the health of all."""
+    """Register nodes with one service instance each, then query the service's health once."""
 
     def work() -> State:
         state = registered(count, count)
@@ -47,7 +47,7 @@ def registrations(count: int) -> Callable[[], object]:
 
 
 def services_of_a_node(count: int) -> Callable[[], object]:
-    """Register services on one node, ask once for the health of all, and remove each."""
+    """Register instances on one node, query the service's health, and deregister each instance."""
 
     def work() -> State:
         state = registered(count, 1)
@@ -60,13 +60,13 @@ def services_of_a_node(count: int) -> Callable[[], object]:
 
 
 def tags(count: int) -> Callable[[], object]:
-    """List all services with their tags, each instance having one of its own."""
+    """List all services with their tags. Each instance has a unique tag."""
     state = registered(count, count)
     return lambda: state.read(catalog.services, {})
 
 
 def acl_tokens(count: int) -> Callable[[], object]:
-    """Create policies with a token each, which names its policy, and ask by each token."""
+    """Create policies and one token per policy, and make one read request with each token."""
     settings = {
         "Enabled": True,
         "DefaultPolicy": "deny",
@@ -95,7 +95,7 @@ def acl_tokens(count: int) -> Callable[[], object]:
 
 
 def prepared_queries(count: int) -> Callable[[], object]:
-    """Write prepared queries, find each by its name, and delete it."""
+    """Create prepared queries, then look up each query by name and delete it."""
 
     def work() -> State:
         state = State()
@@ -121,7 +121,7 @@ def nodes_removed(count: int) -> Callable[[], object]:
 
 
 def services_of_an_agent(count: int) -> Callable[[], object]:
-    """Register services at an agent, report the health of each, and remove it."""
+    """Register services with an agent, then update each service's check and remove the service."""
 
     async def live() -> Sync:
         link = cast("StateClient", Catalog())
@@ -141,7 +141,7 @@ def services_of_an_agent(count: int) -> Callable[[], object]:
     return lambda: asyncio.run(live())
 
 
-#: What is measured, and the smaller number.
+#: Row name -> the function that prepares the job, and n.
 ROWS: dict[str, tuple[Callable[[int], Callable[[], object]], int]] = {
     "nodes registered with a service": (registrations, 1000),
     "nodes removed, each with a service": (nodes_removed, 1000),

@@ -1,7 +1,7 @@
-"""hashicorp/memberlist, built to do the jobs of `bench_memberlist` in a process of its own.
+"""Build a Go program that runs the `bench_memberlist` workloads on hashicorp/memberlist.
 
-Debian's `golang-go` and `golang-github-hashicorp-memberlist-dev` have what it takes. The library's
-rules are reached from inside its package only, so `peers/go_memberlist.go` is added to a copy.
+Requires Debian's `golang-go` and `golang-github-hashicorp-memberlist-dev`. The measured functions
+are unexported, so `peers/go_memberlist.go` is added to a copy of the library's package.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def available() -> bool:
 
 
 def build(folder: Path) -> Callable[[], dict[str, float]]:
-    """Return what measures the library: CPU microseconds an operation, by the row's name."""
+    """Build the program; return a function that runs it and returns CPU microseconds by row."""
     package = folder / "src" / PACKAGE
     unwanted = shutil.ignore_patterns("*_test.go")
     shutil.copytree(GO_PATH / "src" / PACKAGE, package, ignore=unwanted)

@@ -1,8 +1,8 @@
-"""How much memory ten thousand members take in one process.
+"""Measure the memory that 10,000 members use in one process.
 
-`python -m tests.benchmarks.members_memory` prints it for members that know each other from the
-start, as `Cluster.start` and a shared `Roster` make them, and for members that learned of each
-other by exchanges of states. Of the latter a few are made, and their memory is multiplied.
+`python -m tests.benchmarks.members_memory` measures two cases. In one case, the members start with
+a shared `Roster`, as in `Cluster.start`. In the other, each member builds its member list from a
+push/pull. That case is extrapolated from a sample of 50 members.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def started(members: int, seconds: float) -> tuple[float, float]:
 
 
 def learned(members: int, sample: int) -> float:
-    """Return the MiB of as many members that each learned of all others, once they are at rest."""
+    """Estimate the MiB of `members` idle members that each built a member list by push/pull."""
     nodes = [
         Node(f"n{number}", (f"10.0.{number >> 8}.{number & 255}", 7946), b"", b"\1\5\2\0\0\0", 1)
         for number in range(members)
@@ -40,14 +40,14 @@ def learned(members: int, sample: int) -> float:
     for number in range(sample + 1):
         machine = Memberlist(f"m{number}", PEER, Config.lan(), rng=Random(1), now=0.0)
         machine.stream_received(machine.stream_accepted(PEER, 0.0), state, 0.0)
-        # A member at rest has begun a periodic exchange and told all its news, and nothing waits
-        # for the driver.
+        # An idle member has started a periodic push/pull, and has no queued broadcasts and no
+        # pending outputs.
         machine.handle_timeout(1000.0)
         machine._news.stop()
         while machine.poll() is not None:
             pass
         machines.append(machine)
-        if not number:  # The first has loaded what all share.
+        if not number:  # Exclude the first member, which allocates shared data.
             gc.collect()
             before = resident()
     gc.collect()

@@ -1,10 +1,10 @@
-"""The figures of the SWIM and Lifeguard papers beside ours, in virtual time.
+"""Compare simulation results with the results of the SWIM and Lifeguard papers.
 
-`python -m tests.benchmarks.papers` prints one table; the same seed prints the same table.
-`--quick` takes a minute instead of some; `--only lifeguard` prints one part.
+`python -m tests.benchmarks.papers` prints one table, which is deterministic for a given seed.
+`--quick` takes one minute instead of several. `--only lifeguard` prints one part.
 
-What is compared, and what the papers leave open, is said at each function. Sources: SWIM (DSN
-2002) sections 4 and 5; Lifeguard (arXiv 1707.00788), its tables of false positives and of load.
+Each function describes its comparison and any assumptions that the papers leave open. Sources: SWIM
+(DSN 2002), sections 4 and 5; Lifeguard (arXiv 1707.00788), tables of false positives and load.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from memberlist.membership import Membership
 from memberlist.outputs import MemberUpdated
 from memberlist.testing import Cluster
 
-#: SWIM's own world: no gossip besides the probes, no push/pull, no Lifeguard, nothing compressed.
+#: Plain SWIM: no dedicated gossip messages, push/pull, Lifeguard or compression.
 SWIM: dict[str, Any] = {
     "awareness_max": 1,
     "suspicion_timeout_max_mult": 1,
@@ -35,11 +35,11 @@ SWIM: dict[str, Any] = {
     "compression": False,
 }
 
-#: e / (e - 1): periods until some member picks a failed one as its target.
+#: e / (e - 1): the expected number of periods until some member probes a failed member.
 FIRST_DETECTION = math.e / (math.e - 1)
 
-#: Lifeguard as the paper has it: scores 0 to 8, the probe timeout grows too, alpha is 5, and
-#: lateness is no excuse.
+#: Lifeguard as in the paper: health scores range from 0 to 8 and also scale the probe timeout,
+#: alpha is 5, and a probe fails even if the prober itself ran late.
 LIFEGUARD: dict[str, Any] = {
     "awareness_max": 9,
     "scale_probe_timeout": True,
@@ -47,7 +47,7 @@ LIFEGUARD: dict[str, Any] = {
     "suspicion_mult": 5,
     "compression": False,
 }
-#: What each configuration of the paper's table turns off.
+#: The features that each configuration in the paper's table disables.
 VARIANTS: dict[str, dict[str, Any]] = {
     "SWIM": {"awareness_max": 1, "suspicion_timeout_max_mult": 1, "buddy_system": False},
     "LHA-Probe": {"suspicion_timeout_max_mult": 1, "buddy_system": False},
@@ -55,8 +55,8 @@ VARIANTS: dict[str, dict[str, Any]] = {
     "Buddy System": {"awareness_max": 1, "suspicion_timeout_max_mult": 1},
     "Lifeguard": {},
 }
-#: The paper's shares of SWIM in percent: false positives, those at healthy members, messages,
-#: bytes.
+#: The paper's results as percentages of plain SWIM: false positives, false positives at healthy
+#: members, messages and bytes.
 PAPER: dict[str, tuple[float, float, float, float]] = {
     "SWIM": (100.0, 100.0, 100.0, 100.0),
     "LHA-Probe": (67.72, 32.88, 98.46, 90.03),
@@ -67,7 +67,7 @@ PAPER: dict[str, tuple[float, float, float, float]] = {
 
 
 def swim(seed: int, n: int, **changes: Any) -> Cluster:
-    """Return a quiet cluster of plain SWIM members, out of step with each other."""
+    """Return an idle cluster of plain SWIM members whose protocol periods are not synchronised."""
     config = Config.lan(**(SWIM | changes))
     cluster = Cluster(seed=seed, config=config, trace=False, check=False)
     cluster.start(n)
@@ -79,10 +79,11 @@ def swim(seed: int, n: int, **changes: Any) -> Cluster:
 
 
 def first_detections(n: int, samples: int, *, seed: int) -> list[float]:
-    """Return, for each of some crashes, the period in which somebody first probed the victim.
+    """Return, for each crash, the period in which the crashed member was first probed.
 
-    The paper counts whole periods: the first suspicion minus the period that the probe takes,
-    rounded up. Up to n/24 members crash in one cluster, far enough apart in time.
+    The paper counts whole periods. This function takes the time until the first suspicion,
+    subtracts the one period that the probe lasts, and rounds up. Up to n/24 members crash in one
+    cluster, at different times.
     """
     found: list[float] = []
     each = max(1, n // 24)
@@ -102,10 +103,11 @@ def first_detections(n: int, samples: int, *, seed: int) -> list[float]:
 
 
 def first_detection_expected(n: int) -> float:
-    """Return what round robin makes of the paper's 1.58 for n members (own arithmetic).
+    """Return the expected first detection period for n members that probe round-robin.
 
-    Each of the n - 1 others probes the victim at one of n - 1 periods with the same probability,
-    so that nobody has after t periods with probability (1 - t/(n - 1))^(n - 1).
+    This formula replaces the paper's 1.58 and is not from the paper. Each of the n - 1 other
+    members probes the crashed member in one of n - 1 equally likely periods. The probability that
+    no member has done so after t periods is (1 - t/(n - 1))^(n - 1).
     """
     return sum((1 - t / (n - 1)) ** (n - 1) for t in range(n - 1))
 
@@ -114,7 +116,10 @@ def first_detection_expected(n: int) -> float:
 
 
 def load(n: int, periods: int, *, seed: int) -> tuple[float, float]:
-    """Return messages sent per member and period without failures, and the share below five."""
+    """Return the mean number of messages per member and period in a cluster without failures.
+
+    The second result is the fraction of member-periods with fewer than five messages.
+    """
     cluster = swim(seed, n)
     start = cluster.messages
     counts: list[int] = []
@@ -136,7 +141,7 @@ def load(n: int, periods: int, *, seed: int) -> tuple[float, float]:
 
 @frozen
 class Spread:
-    """How one update spread, in protocol periods: to half of the members, to 99 %, to all."""
+    """The protocol periods that an update took to reach half, 99 % and all of the members."""
 
     half: float
     most: float
@@ -144,7 +149,7 @@ class Spread:
 
 
 def spread(n: int, *, seed: int, gossip: bool) -> Spread:
-    """Return how one member's new metadata spread: on pings and acks alone, or by gossip too."""
+    """Measure the spread of a metadata update. Without `gossip`, only pings and acks carry it."""
     changes = {} if gossip else {"gossip_interval": 0, "retransmit_mult": 20}
     cluster = swim(seed, n, **changes)
     heard: dict[str, float] = {}
@@ -163,7 +168,7 @@ def spread(n: int, *, seed: int, gossip: bool) -> Spread:
 
 
 def uninfected(n: int, lam: float, *, seed: int) -> float:
-    """Return the share that has not heard after lam x ln(n) periods of piggybacking."""
+    """Return the fraction of members that lack a piggybacked update after lam * ln(n) periods."""
     cluster = swim(seed, n, gossip_interval=0, retransmit_mult=20)
     heard: set[str] = set()
     cluster.on_event = lambda name, event: heard.add(name) if type(event) is MemberUpdated else None
@@ -173,7 +178,7 @@ def uninfected(n: int, lam: float, *, seed: int) -> float:
 
 
 def uninfected_by_formula(n: int, lam: float) -> float:
-    """Return SWIM's expectation of the same: n^-((2 - 4/n) lam - 2)."""
+    """Return SWIM's expected value for `uninfected`: n^-((2 - 4/n) lam - 2)."""
     return min(1.0, math.pow(n, 2 - (2 - 4 / n) * lam))
 
 
@@ -181,7 +186,7 @@ def uninfected_by_formula(n: int, lam: float) -> float:
 
 
 def false_detections(loss: float, k: int, *, n: int, periods: int, seed: int) -> tuple[float, int]:
-    """Return failed probes of live members per member and period, and how many there were."""
+    """Return the failed probes of live members: the rate per member and period, and the total."""
     cluster = swim(seed, n, indirect_checks=k, suspicion_mult=1000, buddy_system=False)
     cluster.conditions(loss=loss)
     before = sum(machine.stats.probes_failed for machine in cluster.machines.values())
@@ -191,10 +196,10 @@ def false_detections(loss: float, k: int, *, n: int, periods: int, seed: int) ->
 
 
 def false_detections_by_formula(loss: float, k: int) -> float:
-    """Return SWIM's bound for it: (1 - q^2) (1 - q^4)^k e/(e - 1), q = 1 - loss.
+    """Return SWIM's bound on false detections: (1 - q^2) (1 - q^4)^k e/(e - 1), q = 1 - loss.
 
-    Each member is probed once a period on average, so the rate itself is the bound without its
-    last factor, which stands for members that are probed more than once.
+    On average each member is probed once per period, so the expected rate is the bound without the
+    factor e/(e - 1). That factor accounts for members that are probed more than once.
     """
     q = 1 - loss
     return float((1 - q**2) * (1 - q**4) ** k * FIRST_DETECTION)
@@ -205,13 +210,14 @@ def false_detections_by_formula(loss: float, k: int) -> float:
 
 @frozen
 class Anomaly:
-    """Which members stop processing messages, and when: the paper's interval experiment.
+    """The parameters of the paper's interval experiment, in which members stop handling messages.
 
     Attributes:
-        members: How many of them at the same time (C).
-        stopped: Seconds of each anomaly (D); their timers go on.
-        between: Seconds of normal operation after each (I).
-        total: Seconds of the whole experiment.
+
+        members: The number of members that stop at the same time (C).
+        stopped: The duration of each anomaly in seconds (D). The members' timers keep running.
+        between: The seconds of normal operation after each anomaly (I).
+        total: The duration of the experiment in seconds.
     """
 
     members: int
@@ -222,7 +228,7 @@ class Anomaly:
 
 @frozen
 class Outcome:
-    """What one configuration did in one experiment: false positives and load."""
+    """The false positives and message load of one configuration in one experiment."""
 
     false_positives: int = 0
     at_healthy: int = 0
@@ -241,13 +247,14 @@ class Outcome:
 
 
 def suffer(variant: str, anomaly: Anomaly, *, n: int, seed: int) -> Outcome:
-    """Let a cluster suffer an anomaly, again and again, and count what it gets wrong.
+    """Apply an anomaly to a cluster repeatedly, and count false positives and messages.
 
-    The paper says that message processing was blocked, not how; here packets wait in both
-    directions, as behind a lock, and go on afterwards.
+    The paper does not say how message processing was blocked. Here, incoming and outgoing packets
+    are queued during the anomaly and delivered afterwards, as if a lock were held.
     """
     config = Config.lan(**(LIFEGUARD | VARIANTS[variant]))
-    # The paper's members believe a verdict at once; ours let its subject answer first.
+    # In the paper, members accept a dead message immediately. Shoal normally gives the subject time
+    # to refute the message, so disable that delay.
     with patch.object(Membership, "_could_refute", lambda *_: True):
         return _suffer(config, anomaly, n=n, seed=seed)
 
@@ -276,7 +283,7 @@ def _suffer(config: Config, anomaly: Anomaly, *, n: int, seed: int) -> Outcome:
 
 
 def share(part: float, whole: float) -> float:
-    """Return a percentage; of nothing, 0."""
+    """Return `part` as a percentage of `whole`, or 0 if `whole` is 0."""
     return 100 * part / whole if whole else 0.0
 
 
@@ -287,7 +294,7 @@ Row = tuple[str, str, str]
 
 @frozen
 class Effort:
-    """How much is measured: sample sizes and seeds."""
+    """The sample sizes and seed of a run."""
 
     sizes: tuple[int, ...]
     samples: int
@@ -299,7 +306,7 @@ class Effort:
 
 
 def effort(*, quick: bool, seed: int, members: int) -> Effort:
-    """Return the full effort of the command, or about a tenth of it."""
+    """Return the sample sizes of a full run, or about a tenth of them if `quick` is true."""
     if quick:
         anomalies: tuple[Anomaly, ...] = (Anomaly(8, 32.0, 60.0),)
         losses: tuple[tuple[float, int, int], ...] = (
@@ -338,7 +345,7 @@ def load_rows(todo: Effort) -> Iterator[Row]:
 
 
 def dissemination_rows(todo: Effort) -> Iterator[Row]:
-    """Yield how news spread, on probes alone and with gossip."""
+    """Yield dissemination times, with piggybacking alone and with gossip."""
     for n in todo.sizes:
         found = [spread(n, seed=todo.seed + each, gossip=False) for each in range(5)]
         half, everybody = (
@@ -360,7 +367,7 @@ def dissemination_rows(todo: Effort) -> Iterator[Row]:
 
 
 def loss_rows(todo: Effort) -> Iterator[Row]:
-    """Yield false detections under loss beside the formula, with and without its last factor."""
+    """Yield the measured false detection rate under packet loss, and SWIM's bound and rate."""
     for loss, k, periods in todo.losses:
         rate, count = false_detections(loss, k, n=64, periods=periods, seed=todo.seed)
         bound = false_detections_by_formula(loss, k)
@@ -372,11 +379,11 @@ def loss_rows(todo: Effort) -> Iterator[Row]:
 
 
 def lifeguard_rows(todo: Effort) -> Iterator[Row]:
-    """Yield the paper's table: what each configuration does in all experiments together.
+    """Yield the Lifeguard paper's table: each configuration's totals over all experiments.
 
-    A verdict that one member spreads is a false positive at each that hears it. The paper's small
-    share at healthy members suggests that it counted verdicts where they were reached, so those
-    have a row of their own.
+    A wrong dead message counts as a false positive at every member that accepts it. The paper's low
+    percentage at healthy members suggests that the paper counted only the member that originated
+    the message, so that count has a separate row.
     """
     base = Outcome()
     for variant, paper in PAPER.items():

@@ -1,4 +1,4 @@
-"""How much processor time other processes have taken."""
+"""Read the CPU time of other processes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 
 def used(processes: Iterable[int]) -> float:
-    """Return how many seconds of processor time some processes have taken so far."""
+    """Return the total CPU seconds that the processes with these IDs have used."""
     ticks = 0
     for process in processes:
         fields = Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()

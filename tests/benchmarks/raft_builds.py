@@ -1,8 +1,9 @@
-"""One workload on both builds of `raft`, and on PySyncObj and etcd's raft where they are installed.
+"""Compare the pure and compiled builds of `raft`, and PySyncObj and etcd's raft if installed.
 
-The builds are made for this from copies of the checkout, the compiled one by the command that
-`raft/README.md` has; that takes a C compiler and a minute or two. They run in processes of their
-own, one after the other and again, so that a busy machine slows all of them alike.
+Both builds are made from copies of the checkout. The compiled build uses the command in
+`raft/README.md`, which needs a C compiler and takes a minute or two. Each implementation runs in a
+separate process. The implementations alternate over several passes, so that other load on the host
+affects them equally.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from tempfile import TemporaryDirectory
 ROOT = Path(__file__).parents[2]
 BATCHES = (1, 16, 256)
 PASSES = 5
-#: Where Debian's `golang-etcd-server-dev` has its source.
+#: The GOPATH into which Debian's `golang-etcd-server-dev` installs its source.
 GO_PATH = Path("/usr/share/gocode")
 
 #: Prints the CPU time per entry for each batch, in microseconds, garbage collection included.
@@ -39,7 +40,7 @@ print(json.dumps([1e6 / measure(batch, 3) for batch in (1, 16, 256)]))
 
 
 def copy(folder: Path, *, compiled: bool) -> Path:
-    """Return a copy of the checkout, with compiled modules beside their source if wanted."""
+    """Copy the checkout to `folder`, and compile its modules in place if `compiled` is true."""
     unwanted = shutil.ignore_patterns(".*", "__pycache__", "*.so", "*.pyd", "build", "dist")
     shutil.copytree(ROOT, folder, ignore=unwanted)
     if compiled:
@@ -54,7 +55,7 @@ def copy(folder: Path, *, compiled: bool) -> Path:
 
 
 def run(program: str, folder: Path) -> list[float]:
-    """Return what a program prints that imports what is in a folder."""
+    """Run Python code with `folder` on `PYTHONPATH`, and return its parsed JSON output."""
     paths = {"PYTHONPATH": str(folder)}
     done = subprocess.run(
         [sys.executable, "-c", program],
@@ -68,7 +69,7 @@ def run(program: str, folder: Path) -> list[float]:
 
 
 def build_etcd_raft(folder: Path) -> Callable[[], list[float]]:
-    """Return what measures etcd's raft."""
+    """Build the benchmark of etcd's raft, and return a function that runs it."""
     program = folder / "etcd_raft"
     subprocess.run(
         ["go", "build", "-o", program, ROOT / "tests/benchmarks/peers/etcd_raft.go"],
@@ -79,7 +80,7 @@ def build_etcd_raft(folder: Path) -> Callable[[], list[float]]:
 
 
 def main() -> None:
-    """Print microseconds an entry for each batch, and how many times as long as compiled."""
+    """Print microseconds per entry for each batch size, and the ratio to the compiled build."""
     with TemporaryDirectory() as temporary:
         pure = copy(Path(temporary, "pure"), compiled=False)
         programs: dict[str, Callable[[], list[float]]] = {

@@ -1,13 +1,15 @@
-"""The figures of the Raft paper and of the dissertation's chapters 6 and 9 beside ours.
+"""Compare simulation results with the Raft paper and chapters 6 and 9 of the Raft dissertation.
 
-`python -m tests.benchmarks.raft_figures` prints one table; the same seed prints the same table.
-`--quick` takes some seconds instead of minutes; `--only lan` prints one part.
+`python -m tests.benchmarks.raft_figures` prints one table, which is deterministic for a given seed.
+`--quick` takes seconds instead of minutes. `--only lan` prints one part.
 
-Every trial is an election by real servers in virtual time. They begin as the dissertation's do:
-all timers at zero, nobody leads, some servers down. Pre-votes and check-quorum, which neither
-text simulates, are off. What is compared, and what the texts leave open, is said at each function.
-Sources: "In Search of an Understandable Consensus Algorithm" (extended version, 2014), sections
-9.3; "Consensus: Bridging Theory and Practice" (2014), sections 6.2, 6.4 and 9.
+Each election trial runs real `Raft` servers in virtual time. As in the dissertation, all timers
+start at zero, there is no leader, and some servers are down. Pre-vote and check-quorum are
+disabled, because neither source simulates them. Each function describes its comparison and any
+assumptions that the sources leave open.
+
+Sources: "In Search of an Understandable Consensus Algorithm" (extended version, 2014), section 9.3;
+"Consensus: Bridging Theory and Practice" (2014), sections 6.2, 6.4 and 9.
 """
 
 from __future__ import annotations
@@ -41,12 +43,12 @@ from raft.testing import Cluster, Disk
 
 Row = tuple[str, str, str]
 
-#: Published mean and 99.9th percentile of an election over a WAN, by failed servers
-#: (dissertation, figure 9.9 and its text; read from the plot).
+#: Number of failed servers -> the published mean and 99.9th percentile of a WAN election, in
+#: seconds (dissertation, figure 9.9 and its text; read from the plot).
 WAN_PUBLISHED = {1: (0.475, 1.5), 2: (0.65, 3.0)}
 
-#: Published downtime in a LAN by least and greatest timeout in milliseconds (extended paper,
-#: section 9.3 and figure 16).
+#: Minimum and maximum election timeout in milliseconds -> the published downtime in a LAN (extended
+#: paper, section 9.3 and figure 16).
 LAN_PUBLISHED = {
     (150, 150): "> 10 s, if splits recur",
     (150, 151): "-",
@@ -65,25 +67,26 @@ LAN_PUBLISHED = {
 
 
 def earliest_by_formula(servers: int) -> float:
-    """Return the mean of the earliest of some timers within [0, 1] (figure 9.3)."""
+    """Return the expected minimum of `servers` timeouts that are uniform in [0, 1] (figure 9.3)."""
     return 1 / (servers + 1)
 
 
 def earliest_within_by_formula(servers: int, time: float) -> float:
-    """Return how likely the earliest of some timers within [0, 1] is over by then (figure 9.3)."""
+    """Return the probability that any of `servers` timeouts in [0, 1] is <= `time` (figure 9.3)."""
     return 1 - (1 - time) ** servers
 
 
 def split_by_formula(size: int, servers: int, latency: float) -> float:
-    """Return how likely a first election is split (section 9.3, figure 9.6).
+    """Return the probability of a split vote in the first election (section 9.3, figure 9.6).
 
-    It is if so many servers begin to campaign before they hear of the first that those who are
-    left are no majority with it.
+    The vote is split if so many servers campaign before receiving the first candidate's request
+    that the first candidate and the remaining servers are not a majority.
 
     Args:
-        size: Servers in the configuration.
-        servers: Those of them that run.
-        latency: Of one message, as a part of the range of timeouts; the same for all.
+
+        size: The number of servers in the configuration.
+        servers: The number of running servers.
+        latency: The fixed one-way latency, as a fraction of the election timeout range.
     """
     others = servers - size // 2
     return sum(
@@ -93,10 +96,11 @@ def split_by_formula(size: int, servers: int, latency: float) -> float:
 
 
 def election_by_formula(size: int, servers: int, latency: float) -> float:
-    """Return the mean time until one leads, in units of the least timeout (section 9.4).
+    """Return the mean election time, in units of the minimum election timeout (section 9.4).
 
-    With timeouts within [1, 2] and without disks; from when all timers began. The published
-    formula is less by a quarter, because a leader crashes between two heartbeats.
+    Timeouts are in [1, 2], disk writes take no time, and time is measured from the start of all
+    timers. The published formula is lower by 0.25, because there the leader crashes between two
+    heartbeats.
     """
     again = 1 / (1 - split_by_formula(size, servers, latency))
     return again * (1 + earliest_by_formula(servers) + latency) + latency
@@ -106,9 +110,9 @@ def election_by_formula(size: int, servers: int, latency: float) -> float:
 
 
 def earliest_timeouts(servers: int, trials: int, seed: int) -> list[float]:
-    """Return the earliest timeouts of so many servers, as parts of the range they are drawn from.
+    """Return each trial's earliest of `servers` timeouts, as a fraction of the timeout range.
 
-    One server draws them all, by campaigning in vain again and again.
+    A single server generates all timeouts by campaigning repeatedly without success.
     """
     machine = Raft("n1", Config(pre_vote=False), rng=Random(seed), now=0.0)
     machine.bootstrap(Configuration(voters=["n1", "n2"]), 0.0)
@@ -130,15 +134,16 @@ def earliest_timeouts(servers: int, trials: int, seed: int) -> list[float]:
 
 @frozen(kw_only=True)
 class Setting:
-    """What an election is held in. Durations are seconds.
+    """The conditions of an election. Durations are in seconds.
 
     Attributes:
-        size: Servers in the configuration.
-        failed: Those of them that are down.
-        timeouts: Range of election timeouts.
-        latency: Range of what a message takes.
-        sync: Range of what a disk takes.
-        differing: Whether no two logs are equally long, so that not everyone can win.
+
+        size: The number of servers in the configuration.
+        failed: The number of servers that are down.
+        timeouts: The range of election timeouts.
+        latency: The range of one-way message latencies.
+        sync: The range of disk sync durations.
+        differing: Whether all logs have different lengths, so that some servers cannot win.
     """
 
     size: int = 5
@@ -150,11 +155,11 @@ class Setting:
 
     @property
     def running(self) -> int:
-        """Servers that are up."""
+        """The number of running servers."""
         return self.size - self.failed
 
     def config(self, **others: Any) -> Config:
-        """Return how its servers behave."""
+        """Return the servers' Raft configuration."""
         least, greatest = self.timeouts
         return Config(
             election_timeout=least,
@@ -167,10 +172,11 @@ class Setting:
 
 
 class Stage(Cluster):
-    """A cluster that remembers who won which term when, and keeps no trace.
+    """A cluster that records election results and has tracing disabled.
 
     Attributes:
-        elected: Time, name and term of each who began to lead.
+
+        elected: The time, server name and term of each election win.
     """
 
     def __init__(self, setting: Setting, seed: int, **options: Any) -> None:
@@ -191,7 +197,7 @@ class Stage(Cluster):
             self.elected.append((self.now, name, output.term))
 
     def await_leader(self, within: float, *, after: int = 0) -> float | None:
-        """Let time pass until one more than `after` elections are won; return when, or None."""
+        """Run until election number `after + 1` is won; return that time, or None on timeout."""
         end, step = self.now + within, self.config.election_timeout / 4
         while len(self.elected) <= after and self.now < end:
             self.run(step)
@@ -199,7 +205,7 @@ class Stage(Cluster):
 
 
 def founded_disk(names: Sequence[str], longer: int) -> Disk:
-    """Return the disk of one who belongs to a cluster, with so many entries behind the first."""
+    """Return a bootstrapped server's disk, with `longer` entries after the configuration entry."""
     founding = Entry(1, 1, b"", EntryKind.CONFIGURATION, Configuration(voters=names))
     more = [Entry(1, 2 + each, b"", EntryKind.EMPTY) for each in range(longer)]
     disk = Disk()
@@ -209,10 +215,12 @@ def founded_disk(names: Sequence[str], longer: int) -> Disk:
 
 
 def election(setting: Setting, seed: int, *, within: float = math.inf) -> tuple[float, int]:
-    """Hold one election among those who run; return its seconds and terms.
+    """Run one election among the running servers.
 
     Returns:
-        Seconds since all timers began, or `within`, and the terms that it took, or 0.
+
+        The seconds since all timers started and the number of terms used, or `(within, 0)` if no
+        leader was elected in time.
     """
     names = [f"n{number}" for number in range(1, setting.size + 1)]
     lengths = iter(range(setting.size))
@@ -221,7 +229,7 @@ def election(setting: Setting, seed: int, *, within: float = math.inf) -> tuple[
         seed,
         make_disk=lambda _: founded_disk(names, next(lengths) if setting.differing else 0),
     )
-    # Which of them are down is left to the seed: with differing logs it matters.
+    # The seed chooses the failed servers, because the choice matters when logs differ.
     down = set(Random(seed).sample(names, setting.failed))
     for name in names:
         stage.add(name)
@@ -234,17 +242,17 @@ def election(setting: Setting, seed: int, *, within: float = math.inf) -> tuple[
 def elections(
     setting: Setting, trials: int, seed: int, *, within: float = math.inf
 ) -> list[tuple[float, int]]:
-    """Hold many elections; return seconds and terms of each."""
+    """Run `trials` elections, and return the duration and number of terms of each."""
     return [election(setting, seed * 1_000_003 + each, within=within) for each in range(trials)]
 
 
 def split_rate(held: Sequence[tuple[float, int]]) -> float:
-    """Return how many elections had no winner in their first term, as a part of all."""
+    """Return the fraction of elections that had no winner in their first term."""
     return sum(terms != 1 for _, terms in held) / len(held)
 
 
 def quantile(sample: Sequence[float], part: float) -> float:
-    """Return the smallest that at least this part of a sample does not exceed."""
+    """Return the `part` quantile of `sample`, by the nearest-rank method."""
     return sorted(sample)[min(len(sample) - 1, math.ceil(part * len(sample)) - 1)]
 
 
@@ -252,23 +260,23 @@ def quantile(sample: Sequence[float], part: float) -> float:
 
 
 def downtime(setting: Setting, seed: int, *, within: float = 10.0) -> float:
-    """Return how long a cluster has no leader when its leader crashes, or `within` (figure 16).
+    """Return the time without a leader after the leader crashes, at most `within` (figure 16).
 
-    As there, the crash falls anywhere between two heartbeats, and two of the four who are left
-    can't win because they lack the leader's last entry.
+    As in the paper, the crash occurs at a random time between two heartbeats. Two of the four
+    remaining servers cannot win, because they lack the leader's last entry.
     """
     stage = Stage(setting, seed)
     names = stage.start(setting.size)
     stage.run(2 * setting.sync[1])
     stage.call(names[0], "campaign")
-    stage.run(1.5 * setting.timeouts[0])  # two heartbeats, and who follows has all entries
+    stage.run(1.5 * setting.timeouts[0])  # two heartbeats, so that followers have all entries
     leader = stage.leader
     assert leader is not None
     others = [name for name in names if name != leader]
     beat = stage.machine(leader).next_timeout()
     assert beat is not None
     stage.run(beat - stage.now)
-    for name in others[:2]:  # the heartbeat is under way, what comes now is lost
+    for name in others[:2]:  # the heartbeat is in flight; later messages are lost
         stage.cut(leader, name)
     stage.propose(b"only some have this", at=leader)
     stage.run(setting.timeouts[0] / 2 * Random(seed).random())
@@ -283,12 +291,13 @@ def downtime(setting: Setting, seed: int, *, within: float = 10.0) -> float:
 
 @frozen
 class Lease:
-    """A leader that is cut off while answers to its last heartbeat are slow (section 6.4.1).
+    """The result of partitioning a leader while its heartbeat responses are slow (section 6.4.1).
 
     Attributes:
-        elected: When another began to lead.
-        last_read: When the old leader answered its last read by lease.
-        by_receipt: When a lease that is measured from the receipt of answers would have ended.
+
+        elected: The time at which another server became the leader.
+        last_read: The time at which the old leader served its last lease read.
+        by_receipt: The expiry time of a hypothetical lease that starts when the responses arrive.
     """
 
     elected: float
@@ -297,11 +306,11 @@ class Lease:
 
 
 def lease(seed: int) -> Lease:
-    """Cut a leader off and let it read by lease for as long as it does.
+    """Partition a leader, and request lease reads from it until another leader is elected.
 
-    Messages from and to it take 0.4 of an election timeout, and so a quorum's answers arrive 0.8
-    after what they answer. A lease that begins with their receipt outlives the patience of those
-    who sent them.
+    Messages to and from the leader take 0.4 election timeouts, so a quorum's responses arrive 0.8
+    election timeouts after the heartbeat was sent. A lease that started on receipt of the responses
+    would outlast the followers' election timeouts.
     """
     config = Config(lease_reads=True, clock_drift_bound=0.01, heartbeat_interval=0.1)
     answers: list[float] = []
@@ -323,7 +332,7 @@ def lease(seed: int) -> Lease:
     cluster.run(beat - cluster.now)
     cluster.run(config.heartbeat_interval / 2)
     cluster.slow("n1", 0.4)
-    cluster.run(config.heartbeat_interval)  # one heartbeat leaves
+    cluster.run(config.heartbeat_interval)  # one heartbeat is sent
     cluster.cut("n1", "n2")
     cluster.cut("n1", "n3")
     elected = None
@@ -331,7 +340,7 @@ def lease(seed: int) -> Lease:
     while elected is None and cluster.now < end:
         cluster.run(0.002)
         if cluster.machine("n1").role is Role.LEADER:
-            # A read that is answered at once was answered by the lease.
+            # A read that completes immediately was served under the lease.
             cluster.read("n1", lease=True)
         if any(cluster.machine(name).role is Role.LEADER for name in ("n2", "n3")):
             elected = cluster.now
@@ -340,12 +349,15 @@ def lease(seed: int) -> Lease:
 
 
 def disturbance(seed: int, *, pre_vote: bool) -> tuple[int, int]:
-    """Cut a server off for ten election timeouts and let it return (section 9.6).
+    """Partition a server for ten election timeouts, then reconnect it (section 9.6).
 
-    With pre-votes voters that hear from a leader refuse, which is part of check-quorum here.
+    `pre_vote` also enables check-quorum, which makes voters reject pre-votes while they are in
+    contact with a leader.
 
     Returns:
-        By how many terms it was ahead then, and how often leadership changed after it was back.
+
+        The number of terms by which the server was ahead when it reconnected, and the number of
+        leader changes afterwards.
     """
     config = Config(pre_vote=pre_vote, check_quorum=pre_vote)
     cluster = Cluster(seed=seed, config=config, check=False)
@@ -361,7 +373,7 @@ def disturbance(seed: int, *, pre_vote: bool) -> tuple[int, int]:
 
 
 def tries_to_find_the_leader(size: int, trials: int, seed: int) -> float:
-    """Return how many servers a client asks, on average, that asks them in any order (6.2)."""
+    """Return the mean number of servers that a client tries, in random order (section 6.2)."""
     cluster = Cluster(seed=seed, trace=False, check=False)
     names = cluster.start(size)
     cluster.elect()
@@ -380,12 +392,13 @@ def tries_to_find_the_leader(size: int, trials: int, seed: int) -> float:
 
 @frozen
 class Effort:
-    """How much of everything.
+    """The sample sizes and seed of a run.
 
     Attributes:
-        seed: Of all that is random.
-        trials: Elections for each row.
-        crashes: Crashes for each row of the LAN's.
+
+        seed: The seed for all random choices.
+        trials: The number of elections per row.
+        crashes: The number of crashes per LAN row.
     """
 
     seed: int
@@ -394,7 +407,7 @@ class Effort:
 
 
 def timer_rows(todo: Effort) -> Iterator[Row]:
-    """Yield how soon the earliest of some timers is over (figure 9.3)."""
+    """Yield statistics of the earliest of several election timeouts (figure 9.3)."""
     for servers in (1, 2, 4, 9):
         found = earliest_timeouts(servers, 20 * todo.trials, todo.seed)
         yield (
@@ -411,9 +424,9 @@ def timer_rows(todo: Effort) -> Iterator[Row]:
 
 
 def split_rows(todo: Effort) -> Iterator[Row]:
-    """Yield how many elections are split (figure 9.6), and the terms and the time that costs.
+    """Yield the split vote rate (figure 9.6), and the mean terms and duration of an election.
 
-    The formula has everybody as far from everybody; the text simulates latencies within a range.
+    The formula assumes one fixed latency, whereas the dissertation simulates a range of latencies.
     """
     for size, failed in ((5, 0), (5, 1), (5, 2), (9, 1), (9, 4)):
         for latency in (0.01, 0.05, 0.1, 0.2):
@@ -434,9 +447,10 @@ def split_rows(todo: Effort) -> Iterator[Row]:
 
 
 def knee_rows(todo: Effort) -> Iterator[Row]:
-    """Yield how the range of timeouts matters (figure 9.7): curves bend at 3 to 8 latencies.
+    """Yield election time by timeout range (figure 9.7). The curves bend at 3 to 8 latencies.
 
-    Timeouts are within [r, 2r], for a latency of 1. Wider ranges cost time, narrower ones splits.
+    Timeouts are in [r, 2r], and the latency is 1. A wider range lengthens the wait for the first
+    timeout, and a narrower range causes more split votes.
     """
     for failed in (1, 2):
         for multiple in (2, 3, 5, 8, 10, 20, 40):
@@ -455,11 +469,12 @@ def wan_setting(failed: int, *, differing: bool = False) -> Setting:
 
 
 def wan_rows(todo: Effort) -> Iterator[Row]:
-    """Yield elections over a WAN (figures 9.9 and 9.10).
+    """Yield election times in a WAN (figures 9.9 and 9.10).
 
-    Where logs differ ours take longer than the text's: as in etcd, a request of a later term makes
-    a server wait anew even if it refuses its vote, so that candidates that can't win hold up those
-    that can. In the paper only a vote that is given does. Pre-votes, off here, avoid that.
+    When logs differ, elections take longer than in the dissertation. As in etcd, a vote request
+    with a higher term resets a server's election timer even if the server rejects the request.
+    Candidates that cannot win therefore delay the other candidates. In the paper, only a granted
+    vote resets the timer. Pre-vote, which is disabled here, avoids the delay.
     """
     for failed in (0, 1, 2):
         for differing in (False, True):
@@ -481,17 +496,18 @@ def wan_rows(todo: Effort) -> Iterator[Row]:
 
 
 def lan_setting(least: int, greatest: int) -> Setting:
-    """Return a LAN for timeouts in milliseconds.
+    """Return a LAN setting with election timeouts from `least` to `greatest` milliseconds.
 
-    The text says that a broadcast takes about 15 ms, disks included, and not how that is spread.
-    Timeouts of 12 to 24 ms could not work at all if each took that long, so ours are faster.
+    The paper gives a broadcast time of about 15 ms, including disk writes, but no distribution.
+    Timeouts of 12 to 24 ms could not work if every broadcast took that long, so the simulated
+    broadcasts are faster.
     """
     timeouts = (least / 1000, greatest / 1000)
     return Setting(timeouts=timeouts, latency=(0.0015, 0.002), sync=(0.0005, 0.001))
 
 
 def lan_rows(todo: Effort) -> Iterator[Row]:
-    """Yield the time without a leader in a LAN (extended paper, figure 16): shapes compare."""
+    """Yield downtime in a LAN (extended paper, figure 16). Only the trends are comparable."""
     for (least, greatest), published in LAN_PUBLISHED.items():
         setting = lan_setting(least, greatest)
         count = max(10, todo.crashes // 10) if least == greatest else todo.crashes
@@ -502,7 +518,7 @@ def lan_rows(todo: Effort) -> Iterator[Row]:
 
 
 def lease_rows(todo: Effort) -> Iterator[Row]:
-    """Yield how often a lease outlives its leader's leadership (section 6.4.1)."""
+    """Yield how often a lease is still valid after a new leader is elected (section 6.4.1)."""
     found = [lease(todo.seed * 1_000_003 + each) for each in range(max(10, todo.trials // 20))]
     ours = sum(each.last_read >= each.elected for each in found)
     theirs = sum(each.by_receipt > each.elected for each in found)

@@ -70,7 +70,7 @@ class Database:
 
 
 def peak_memory():
-    """Return this process's peak resident memory in MiB, without that of its parent."""
+    """Return this process's peak resident memory in MiB, excluding memory used before `exec`."""
     status = Path("/proc/self/status")
     if status.exists():
         return int(status.read_text().partition("VmHWM:")[2].split()[0]) / 1024
@@ -78,7 +78,7 @@ def peak_memory():
 
 
 def serve(name, folder, size, peer, results):
-    """Run the leader a, which fills its database and then adds b, or run the follower b."""
+    """Run leader `a`, which fills its database and then adds `b`, or run follower `b`."""
     storage = StreamingStorage(LogDirectory(folder / "log"), Directory(folder / "snapshots"))
     database = Database(folder / "state.db")
     server = InlineStateMachine(
@@ -130,7 +130,7 @@ def serve(name, folder, size, peer, results):
 
 
 def catch_up(folder, size, timeout=3600.0):
-    """Return the results of the leader and of a new follower, each a process of its own."""
+    """Run a leader and a new follower in separate processes, and return their results."""
     context = multiprocessing.get_context("spawn")
     processes, pipes = [], []
     try:

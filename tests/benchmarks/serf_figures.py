@@ -1,25 +1,29 @@
-"""What events and queries do in clusters of up to 1,000 members, beside the formulas.
+"""Compare simulated events and queries in clusters of up to 1,000 members with formulas.
 
-`python -m tests.benchmarks.serf_figures` prints two tables in some minutes; the same seed prints
-the same tables. Members are the composite of shoal/serf/agent.py (membership, events and
-coordinates) in memberlist's simulator: the gossip is memberlist's own, on Serf's LAN profile, a
-round every 200 ms to 3 members, without compression and checks.
+`python -m tests.benchmarks.serf_figures` prints two tables in a few minutes. The output is
+deterministic for a given seed. Each member is a `SerfAgent` (membership, events and coordinates) in
+memberlist's simulator. Gossip uses Serf's LAN profile, with one round to 3 members every 200 ms.
+Compression and invariant checks are disabled.
 
-Events: ten of them, from members by chance, two seconds apart. Rounds are seconds from the call of
-`fire` to the delivery, divided by the gossip interval: `all` is the mean over the events of when
-the last member was told. The formula is that of pushing to f members in each round: log(n) to the
-base f + 1, plus ln(n) / f: first those who know multiply, then those who don't die out (Pittel
-1987, generalised to a fan-out). Its rounds are synchronous; here each member's are its own, so that
-news wait half a round in the mean at each hop. Members send each payload 4 ceil(log10(n + 1)) times
-and no more, so that gossip passes over some, about e to the minus that of them. The next push/pull
-tells them, up to half a minute and more later: whoever was not told after three times as many
-rounds as the formula has is counted as missed and left out of the other figures.
+Events: random members fire ten events, two seconds apart. The number of rounds is the time from
+`fire` to delivery, divided by the gossip interval. The column `all` is the mean number of rounds
+until the last member received an event. The formula for push gossip with fan-out f is log(n) /
+log(f + 1) + ln(n) / f (Pittel 1987, generalised to a fan-out). The first term covers the growth of
+the informed group, and the second covers reaching the last members. The formula assumes synchronous
+rounds. Here each member has an independent timer, so an event waits half a round on average at each
+hop.
 
-Queries: each is gossiped to all and asks for an acknowledgement and an answer, which go straight
-back in one packet each. Two packets in a hundred are lost, gossip included. With a relay factor r
-each answer goes through r members besides: it is lost if the packet is, and on each of the r
-detours one of two. The share is of acknowledgements and answers, of all members, the asker
-included, in the default time.
+Each member sends a payload at most k = 4 ceil(log10(n + 1)) times, so gossip misses a fraction of
+about e^-k of the members. Those members receive the event in the next push/pull, which can be half
+a minute or more later. A member that has not received an event after three times the formula's
+number of rounds is counted as missed, and is excluded from the other columns.
+
+Queries: each query is gossiped to all members and requests an acknowledgement and a response, each
+of which is sent directly in one packet. The network loses 2 % of all packets, including gossip.
+With relay factor r, each response is also relayed through r members. A response is lost only if the
+direct packet is lost and each of the r relay paths loses one of its two packets. The table shows
+the fraction of acknowledgements and responses that arrive within the default timeout, counting all
+members including the originator.
 """
 
 from __future__ import annotations
@@ -46,17 +50,17 @@ LOSS = 0.02
 
 
 def rounds_by_formula(n: int, fan_out: int = FAN_OUT) -> float:
-    """Return how many rounds news take to all of n members."""
+    """Return the expected number of gossip rounds for an event to reach all n members."""
     return math.log(n, fan_out + 1) + math.log(n) / fan_out
 
 
 def missed_by_formula(n: int, mult: int = 4) -> float:
-    """Return which share of members gossip passes over: hit by chance, n times the limit."""
+    """Return the expected fraction of members that gossip misses, given the retransmit limit."""
     return math.exp(-mult * math.ceil(math.log10(n + 1)))
 
 
 def share_by_formula(n: int, loss: float, relay_factor: int) -> float:
-    """Return which share of n members' answers arrive; the asker's own takes no packet."""
+    """Return the expected fraction of responses that arrive. The local response is never lost."""
     lost = loss * (1 - (1 - loss) ** 2) ** relay_factor
     return 1 - lost * (n - 1) / n
 
@@ -77,11 +81,12 @@ def make_agent(birth: Birth) -> SerfAgent:
 
 
 class Crowd(Cluster):
-    """A warm cluster that counts who was told of what, and answers every query.
+    """A converged cluster that records event deliveries and responds to every query.
 
     Attributes:
-        told: For each event by its name, when each member was told.
-        finished: What became of each query, by its number.
+
+        told: Event name -> the times at which members received the event.
+        finished: Query number -> the query's `QueryFinished` output.
     """
 
     def __init__(self, members: int, seed: int) -> None:
@@ -109,7 +114,7 @@ class Crowd(Cluster):
 
 
 def spread(crowd: Crowd, events: int = EVENTS) -> list[list[float]]:
-    """Return for each event after how many rounds each member was told, in ascending order."""
+    """Return, for each event, the rounds until each member received it, in ascending order."""
     names = list(crowd.machines)
     begins = []
     for number in range(events):
@@ -127,7 +132,7 @@ def spread(crowd: Crowd, events: int = EVENTS) -> list[list[float]]:
 def answered(
     crowd: Crowd, relay_factor: int, loss: float, queries: int = QUERIES
 ) -> list[QueryFinished]:
-    """Return what became of some queries, one after the other, from members by chance."""
+    """Run queries sequentially from random members, and return their `QueryFinished` outputs."""
     names = list(crowd.machines)
     crowd.conditions(loss=loss)
     outcomes = []

@@ -1,9 +1,10 @@
-"""Print every figure that vivaldi promises beside Serf's.
+"""Print vivaldi's published accuracy results next to Serf's results.
 
-Run `python -m tests.benchmarks.vivaldi_figures`. Takes some minutes on one core and reads
-`../shared/data`, seen from the root of the repository. The column "Serf (Go)" was measured
-with HashiCorp's own code, "serf()" with our profile of that name, "default" with the default
-profile. The worst seed counts for a bound; the median of the seeds stands in brackets.
+Run `python -m tests.benchmarks.vivaldi_figures`. The script takes a few minutes on one core and
+reads `../shared/data`, relative to the repository root. The column "Serf (Go)" was measured with
+HashiCorp's code, "serf()" with `Config.serf()`, and "default" with the default profile. Each cell
+shows the worst seed's result, with the median of all seeds in parentheses. The default profile's
+worst result is compared with the bound.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ def settled(part: int, profile: str, seed: int) -> Settled:
 def row(
     what: str, go: str, bound: float, figure: Callable[[str, int], float], seeds: range, sign: int
 ) -> None:
-    """Print one line; `sign` is 1 if small figures are good, -1 if large ones are."""
+    """Print one row. `sign` is 1 if lower values are better, and -1 if higher values are better."""
     cells = []
     for profile in ("serf", "default"):
         values = sorted(figure(profile, seed) for seed in seeds)
@@ -142,5 +143,5 @@ def main() -> None:
 if __name__ == "__main__":
     try:
         main()
-    except pytest.skip.Exception as missing:  # the networks are others' data
+    except pytest.skip.Exception as missing:  # the third-party data sets are missing
         raise SystemExit(str(missing)) from None

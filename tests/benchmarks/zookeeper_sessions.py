@@ -1,4 +1,4 @@
-"""Print what idle sessions with a watch each cost one server of `shoal zookeeper`.
+"""Measure the CPU and memory use of idle sessions, each with a watch, on `shoal zookeeper`.
 
 python -m tests.benchmarks.zookeeper_sessions [SESSIONS]
 """
@@ -21,11 +21,12 @@ from shoal.zookeeper.wire.requests import Op
 from tests.shoal.ports import free_port
 from tests.shoal.zookeeper.packets import packed
 
-#: Seconds of the measurement, and between two signs of life: a third of the sessions' time.
+#: The duration of the measurement and the ping interval, in seconds. The ping interval is a third
+#: of the session timeout.
 SECONDS: Final = 20.0
 PAUSE: Final = 10.0
 
-#: Sessions that begin at a time.
+#: The number of sessions that connect concurrently.
 TOGETHER: Final = 200
 
 CONNECT: Final = struct.pack(">iqiq", 0, 0, 30_000, 0) + pack_buffer(bytes(16)) + b"\0"
@@ -55,7 +56,7 @@ class Client(asyncio.Protocol):
 
 
 def used(process: int) -> tuple[float, float]:
-    """Return the processor seconds and the megabytes of a process."""
+    """Return a process's CPU seconds and resident memory in megabytes."""
     fields = Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()
     pages = int(Path(f"/proc/{process}/statm").read_text().split()[1])
     seconds = (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
@@ -67,7 +68,7 @@ def _same(client: Client) -> Client:
 
 
 async def measure(port: int, process: int, count: int) -> None:
-    """Open sessions, and print what they cost while they only ping."""
+    """Open `count` sessions, and print the server's CPU and memory use while they only ping."""
     loop = asyncio.get_running_loop()
     _, empty = used(process)
     clients = [Client(number, loop.create_future()) for number in range(count)]
@@ -89,7 +90,7 @@ async def measure(port: int, process: int, count: int) -> None:
 
 
 def main() -> None:
-    """Measure as the command line says."""
+    """Parse the command line and run the benchmark."""
     count = int(sys.argv[1]) if len(sys.argv) > 1 else 10_000
     port = free_port()
     with tempfile.TemporaryDirectory() as folder:

@@ -1,5 +1,6 @@
-"""Shoal and the Python packages that do the same: one module a side, run in its environment.
+"""Benchmarks of Shoal and comparable Python packages, with one module per package.
 
-`python -m tests.benchmarks.peers.SIDE MEASURE` prints the figures of one measure as JSON. A peer's
-environment has neither Shoal nor what it depends on, so only `shoal` imports either.
+`python -m tests.benchmarks.peers.SIDE MEASURE` prints the results of one measurement as JSON. The
+other packages run in an environment without Shoal or its dependencies, so only the module `shoal`
+may import those.
 """

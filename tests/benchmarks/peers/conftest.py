@@ -1,4 +1,4 @@
-"""Modules of peers that are not installed can't be imported, and so not looked at for doctests."""
+"""Exclude the PySyncObj module from doctest collection if PySyncObj is not installed."""
 
 from importlib.util import find_spec
 

@@ -1,4 +1,4 @@
-"""How soon the members of a cluster know that one of them crashed."""
+"""Measure how quickly the members of a cluster detect a crash."""
 
 from __future__ import annotations
 
@@ -13,28 +13,29 @@ from tests.benchmarks.peers.measuring import Figures
 
 CLUSTERS, CLUSTER_SIZE = 6, 5
 
-#: Seconds: for a cluster to form, to rest, to notice a crash.
+#: In seconds: the timeout for forming a cluster, the idle time before the crash, and the timeout
+#: for detecting the crash.
 FORM_TIMEOUT, REST, NOTICE_TIMEOUT = 15.0, 3.0, 30.0
 
 
 class Agent(Protocol):
-    """A running member, as the detection row sees it."""
+    """The interface of a running member that the crash benchmark needs."""
 
     name: str
 
     def alive(self) -> set[str]:
-        """Return the others that it holds for alive or suspect."""
+        """Return the names of the other members that this member considers alive or suspect."""
 
     async def crash(self) -> None:
-        """Free the sockets at once and say nothing to anybody."""
+        """Close the sockets immediately, without notifying other members."""
 
 
 async def detect(clusters: list[list[Agent]]) -> Figures:
-    """Crash one member of each cluster and watch the others; seconds, median and worst."""
+    """Crash one member of each cluster; return the median and worst detection times in seconds."""
     for cluster in clusters:
         everybody = {agent.name for agent in cluster}
         async with asyncio.timeout(FORM_TIMEOUT):
-            # Members have no event in common to wait for.
+            # Poll, because the packages have no common event to wait for.
             while any(everybody - {agent.name} - agent.alive() for agent in cluster):  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
     await asyncio.sleep(REST)
@@ -49,7 +50,7 @@ async def detect(clusters: list[list[Agent]]) -> Figures:
 
 
 async def _crash(cluster: list[Agent], wait: float) -> tuple[float, float, int]:
-    """Return when the first and the last survivor knew, and the verdicts about survivors."""
+    """Return the first and last detection times, and the number of false positives."""
     await asyncio.sleep(wait)
     victim, *survivors = cluster
     await victim.crash()

@@ -1,4 +1,4 @@
-"""A packet there and an answer back over real UDP sockets, and what of it is the sockets' share."""
+"""Measure UDP round trips over loopback, including a plain echo server as a baseline."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ HOST = "127.0.0.1"
 
 
 async def volley(client: socket.socket, to: tuple[str, int], packets: list[bytes]) -> None:
-    """Send packets in bursts of 16, each once the answers to the last are there."""
+    """Send packets in bursts of 16, and wait for all responses after each burst."""
     loop = asyncio.get_running_loop()
     client.setblocking(False)
     missing, all_here = 0, asyncio.Event()
 
-    def answer() -> None:  # One reader for all: `sock_recv` costs by chance once or thrice as much.
+    def answer() -> None:  # Use a reader callback: the cost of `sock_recv` varies threefold.
         nonlocal missing
         client.recv(65536)
         missing -= 1
@@ -41,7 +41,7 @@ async def volley(client: socket.socket, to: tuple[str, int], packets: list[bytes
 async def volleys(
     client: socket.socket, to: tuple[str, int], packet: Callable[[int], bytes]
 ) -> list[float]:
-    """Return the median and the least CPU microseconds of a packet there and an answer back."""
+    """Return the median and minimum CPU microseconds per round trip."""
     figures = []
     for turn in range(REPEATS + 1):
         packets = [packet(turn * 4 * BATCH + number) for number in range(4 * BATCH)]

@@ -1,4 +1,4 @@
-"""What all sides share: a member's record, CPU time and memory of an operation, the answer."""
+"""Shared benchmark helpers: sample member data, CPU and memory measurement, and JSON output."""
 
 from __future__ import annotations
 
@@ -11,13 +11,14 @@ import time
 import tracemalloc
 from collections.abc import Callable
 
-#: Figures of one process: the row's name to the median and the best, or the median and the worst.
+#: The results of one process: row name -> [median, best] or [median, worst].
 Figures = dict[str, list[float]]
 
-#: What a side measures, by name, each in a process of its own; or why it can't. Moot: not in it.
+#: Measurement name -> the function to run in a separate process, or the reason why the package does
+#: not support the measurement. Measurements that do not apply are omitted.
 Measures = dict[str, Callable[[], Figures] | str]
 
-#: Takes a count; does the operation so often and returns the CPU seconds that it took.
+#: A function that performs an operation the given number of times and returns the CPU seconds.
 Run = Callable[[int], float]
 
 MEMBERS = 1000
@@ -27,7 +28,7 @@ REPEATS = 7
 
 
 def answer(measures: Measures) -> None:
-    """Measure what the command line names, and print the figures as JSON."""
+    """Run the measurement named on the command line, and print the results as JSON."""
     logging.disable(logging.CRITICAL)
     work = measures[sys.argv[1]]
     assert callable(work), work
@@ -35,7 +36,7 @@ def answer(measures: Measures) -> None:
 
 
 def micros(run: Run, count: int) -> list[float]:
-    """Return the median and the least CPU microseconds per operation."""
+    """Return the median and minimum CPU microseconds per operation."""
     run(count)
     gc.collect()
     gc.freeze()
@@ -62,7 +63,7 @@ def meta(version: int) -> str:
 
 
 def bytes_per_member(fill: Callable[[int], object], count: int) -> list[float]:
-    """Return what is kept of `fill(count)`, by member; what it makes and drops is not counted."""
+    """Return the bytes per member that remain allocated after `fill(count)`."""
     fill(1)
     gc.collect()
     tracemalloc.start()

@@ -1,8 +1,8 @@
-"""PySyncObj on the workload of `tests.benchmarks.bench_raft`, messages handed over as objects.
+"""Run the workload of `tests.benchmarks.bench_raft` on PySyncObj, passing messages as objects.
 
-Its own code does everything but the transport. Its timer for appends (100 ms) is put back before
-each tick of the leader, or the figure would be the timer; servers tick no more often than it takes
-until all three have applied all.
+Only the transport is replaced. PySyncObj's 100 ms append timer is forced to expire before each
+leader tick, because the timer would otherwise determine the result. Servers tick only as often as
+necessary for all three to apply every entry.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ NAMES = ("n1", "n2", "n3")
 
 
 class Loopback(Transport):  # type: ignore[misc]
-    """Messages of all servers of one process, in one queue."""
+    """A transport that puts the messages of all servers into one in-process queue."""
 
     network: ClassVar[deque[tuple[str, Node, Any]]] = deque()
     servers: ClassVar[dict[str, Loopback]] = {}
@@ -35,7 +35,7 @@ class Loopback(Transport):  # type: ignore[misc]
 
     @property
     def ready(self) -> bool:
-        """Whether it can be used."""
+        """Whether the transport is ready, which is always true."""
         return True
 
     def waitReady(self) -> None:  # noqa: N802  # the peer's name
@@ -51,7 +51,7 @@ class Loopback(Transport):  # type: ignore[misc]
 
 
 class Counter(SyncObj):  # type: ignore[misc]
-    """A state machine that counts what it applies."""
+    """A state machine that counts applied commands."""
 
     def __init__(self, own: str) -> None:
         config = SyncObjConf(
@@ -72,7 +72,7 @@ class Counter(SyncObj):  # type: ignore[misc]
 
 
 class Cluster:
-    """Three servers that tick when told to."""
+    """Three servers that tick only when a method of this class ticks them."""
 
     def __init__(self) -> None:
         Loopback.network.clear()
@@ -81,22 +81,22 @@ class Cluster:
         for name, transport in Loopback.servers.items():
             for other in NAMES:
                 if other != name:
-                    transport._onNodeConnected(Node(other))  # what transports do
+                    transport._onNodeConnected(Node(other))  # normally the transport's job
         limit = time.monotonic() + 5
         while self.leader is None and time.monotonic() < limit:
             self.tick()
 
     @property
     def leader(self) -> Counter | None:
-        """Who leads and is ready."""
+        """The leader, or None if no leader is ready."""
         for server in self.servers.values():
-            status = server._isLeader()  # its only query of this
+            status = server._isLeader()  # PySyncObj has no public equivalent
             if status and server.isReady():
                 return server
         return None
 
     def tick(self) -> None:
-        """Tick every server once, and deliver what they say until all is quiet."""
+        """Tick every server once, and deliver messages until none remain."""
         for server in self.servers.values():
             server._SyncObj__newAppendEntriesTime = 0
             server.doTick(0.0)
@@ -110,14 +110,15 @@ class Cluster:
             Loopback.servers[to]._onMessageReceived(source, message)
 
     def commit(self, payloads: list[bytes]) -> None:
-        """Have a batch applied everywhere."""
+        """Propose a batch, and run until all servers have applied it."""
         leader = self.leader
         assert leader is not None
         wanted = leader.applied + len(payloads)
         for payload in payloads:
             leader.apply(payload)
         followers = [server for server in self.servers.values() if server is not leader]
-        # Three ticks: entries go out; they are committed, and that goes out; all apply them.
+        # The first leader tick sends the entries, the second sends the commit index, and the
+        # followers' ticks apply the entries.
         while any(server.applied < wanted for server in self.servers.values()):
             for _ in range(2):
                 leader._SyncObj__newAppendEntriesTime = 0

@@ -1,4 +1,4 @@
-"""Shoal's memberlist, measured in this tree's own environment."""
+"""Benchmarks of Shoal's memberlist, run in the checkout's environment."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tests.benchmarks.peers.measuring import (
 
 
 def pings_from(source: tuple[str, int]) -> Iterator[bytes]:
-    """Yield pings of ever new sequence numbers, as a prober sends them."""
+    """Yield pings with increasing sequence numbers, as a probing member sends them."""
     for sequence in itertools.count(1):
         yield encode_ping(sequence, "member-00001", source, "member-00002")
 
@@ -97,7 +97,8 @@ def state() -> Figures:
 
 def filler() -> Callable[[int], None]:
     kept = []
-    # The encoder's caches are the sender's memory: other members' packets are cut from this one.
+    # Derive all packets from one encoded packet, so that the encoder's caches, which belong to the
+    # sender, are not counted.
     model, name, ip = alive(2, 1), b"member-00002", socket.inet_aton(host(2))
     assert model.count(name) == model.count(ip) == 1
 
@@ -107,7 +108,7 @@ def filler() -> Callable[[int], None]:
             packet = model.replace(name, b"member-%05d" % index)
             packet = packet.replace(ip, socket.inet_aton(host(index)))
             target.receive_datagram(packet, own.PEER, 10.0)
-        for tick in range(2000):  # until the news is told and forgotten
+        for tick in range(2000):  # until the broadcast queue is empty
             target.handle_timeout(10.0 + tick * 0.1)
             for sent in own.outputs(target):
                 if isinstance(sent, SendDatagram) and b"SeqNo" in sent.data:

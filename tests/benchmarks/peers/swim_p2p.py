@@ -1,4 +1,4 @@
-"""The package swim-p2p: JSON; gossip is a digest of the whole table."""
+"""Benchmarks of swim-p2p, which uses JSON and gossips a digest of the whole member table."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from tests.benchmarks.peers.measuring import (
 
 
 class Sink:
-    """A transport that keeps what is sent."""
+    """A transport that records sent packets."""
 
     def __init__(self) -> None:
         self.local_address = (host(1), 7946)
@@ -77,7 +77,7 @@ class SwimP2p:
         return bytes(self.encode(message))
 
     def take(self, packets: list[bytes]) -> None:
-        """Run the handler on each packet without an event loop: nothing in it ever waits."""
+        """Run the handler on each packet without an event loop; the handler never suspends."""
         handle, source = self.node._handle_message, (host(2), 7946)
         for data in packets:
             try:
@@ -133,7 +133,7 @@ def state() -> Figures:
 
 
 def loopback_transport() -> Any:
-    """Return its UDP transport, which would listen on all interfaces, held to loopback."""
+    """Return swim-p2p's UDP transport, patched to bind to loopback instead of all interfaces."""
 
     class Loopback(socket.socket):
         def bind(self, bound: Any) -> None:
@@ -146,7 +146,7 @@ def loopback_transport() -> Any:
 
 
 async def node_on(port: int, seeds: list[int]) -> Any:
-    """Return a node with its defaults, and Lifeguard services that it shares with no other."""
+    """Return a node with default settings and separate instances of the Lifeguard services."""
     for kind in ("awareness", "timing", "probe_rate"):
         module = importlib.import_module(f"swim.lifeguard.{kind}")
         setattr(module, f"default_{kind}_service", None)

@@ -1,4 +1,4 @@
-"""The package swim-protocol: members are named by address, packets are pickled and signed."""
+"""Benchmarks of swim-protocol, which names members by address and pickles and signs packets."""
 
 from __future__ import annotations
 
@@ -56,11 +56,11 @@ class SwimProtocol:
         )
 
     async def take(self, packets: list[bytes]) -> list[bytes]:
-        """Pass packets in as the transport does, but in this thread; return the answers."""
+        """Process packets as the transport does, but in this thread, and return the responses."""
         received, to_send = self.worker.recv_queue, self.worker.send_queue
         for data in packets:
             received.put_nowait(self.codec.unpack(data))
-        while not received.empty():  # noqa: ASYNC110 - one turn of the loop is all it takes
+        while not received.empty():  # noqa: ASYNC110 - one loop iteration is enough
             await asyncio.sleep(0)
         await asyncio.sleep(0)
         answers = []
@@ -88,7 +88,7 @@ class SwimProtocol:
 
 
 def informed(count: int = MEMBERS) -> tuple[asyncio.AbstractEventLoop, SwimProtocol]:
-    """Return a loop and a member that knows so many, itself included."""
+    """Return an event loop and a member whose table has `count` members, including itself."""
     loop = asyncio.new_event_loop()
     target = SwimProtocol(address(1), [address(2)])
     run = target.receiving(loop, lambda: [target.gossip(i, 1) for i in range(2, count + 1)])
