@@ -14,6 +14,8 @@ from shoal.process.arguments import Parser, address, natural, seconds, secret, u
 from shoal.process.menu import choose
 from shoal.remote.url import parse_url
 
+_STORE_FLAGS = ("--at", "--key", "--user", "--tls-ca-file", "--tls-cert-file", "--tls-key-file")
+
 
 def main(arguments: Sequence[str], program: str) -> int:
     """Run the command; return the exit code."""
@@ -42,7 +44,17 @@ def main(arguments: Sequence[str], program: str) -> int:
         except argparse.ArgumentTypeError as error:
             parser.error(str(error))
 
-    return choose(arguments, program, about, stories, call)
+    return choose(_command_first(arguments), program, about, stories, call)
+
+
+def _command_first(arguments: Sequence[str]) -> list[str]:
+    """Move the flags of `add_store` after the command's name, if they precede the name."""
+    at = 0
+    while at < len(arguments) and arguments[at].partition("=")[0] in _STORE_FLAGS:
+        at += 1 if "=" in arguments[at] else 2
+    if at >= len(arguments) or arguments[at] not in COMMANDS:
+        return list(arguments[at:])
+    return [arguments[at], *arguments[:at], *arguments[at + 1 :]]
 
 
 def _load(name: str, options: argparse.Namespace) -> Callable[[], int]:
