@@ -25,6 +25,20 @@ _T = TypeVar("_T")
 #: The default request timeout in seconds.
 REQUEST_TIMEOUT = 30.0
 
+#: The attributes of `Node` that need a membership in the cluster's gossip pool.
+_NODE_ONLY = frozenset(
+    {"address", "join", "leave", "members", "known", "wait_for", "set_tags", "ring", "nearest"}
+    | {"distance", "events", "fire", "query", "respond", "status", "metrics", "replica"}
+)
+
+
+def missing_attribute(client: object, name: str) -> AttributeError:
+    """Return the error for an attribute that a client lacks; it points to `Node` if that helps."""
+    text = f"{type(client).__name__!r} object has no attribute {name!r}"
+    if name in _NODE_ONLY:
+        text += ": a client does not join the cluster, so use shoal.Node instead of shoal.connect"
+    return AttributeError(text, name=name, obj=client)
+
 
 class Client(CoordinationAPI, PublicObject):
     """A client with the key, watch, lock and recipe methods of `Node`; see `connect`."""
@@ -37,6 +51,11 @@ class Client(CoordinationAPI, PublicObject):
 
     def __repr__(self) -> str:
         return f"<Client {self.name!r} of {self._url}>"
+
+    if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept any name
+
+        def __getattr__(self, name: str) -> object:
+            raise missing_attribute(self, name)
 
     @property
     def name(self) -> str:

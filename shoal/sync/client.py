@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from shoal.remote import client
 from shoal.remote.base import Tls
@@ -29,6 +29,11 @@ class Client(StoreMethods[client.Client]):
         if is_request and store.runs_inline and not store.stopped and not has_deadline():
             return run_inline(work, super()._run)
         return super()._run(work)
+
+    if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept any name
+
+        def __getattr__(self, name: str) -> object:
+            raise client.missing_attribute(self, name)
 
     @property
     def name(self) -> str:

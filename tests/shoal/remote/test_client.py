@@ -76,6 +76,16 @@ def test_a_client_must_be_started(url):
         asyncio.run(shoal.connect(url).get("a"))
 
 
+@pytest.mark.parametrize("module", [shoal, shoal.sync])
+def test_a_method_that_needs_a_membership_points_to_node(module):
+    store = module.connect("shoal://127.0.0.1")
+    for name in ("status", "members", "fire"):
+        with pytest.raises(AttributeError, match=f"'{name}': .* use shoal.Node"):
+            getattr(store, name)
+    with pytest.raises(AttributeError, match=r"no attribute 'putt'$"):
+        store.putt("a", b"")
+
+
 @pytest.mark.slow
 def test_every_unreachable_address_is_named():
     one, two = free_place(), free_place()
@@ -116,8 +126,8 @@ def test_a_client_does_not_join_and_ends_its_waits_when_it_stops(node):
 def test_the_command_line_loads_no_state_machine_and_keeps_a_locks_key(tmp_path):
     heavy = "memberlist.memberlist", "serfevents.core", "raft.raft", "kvstore.store", "grpc"
     with shoal.sync.Node("n1", directory=tmp_path, bind="127.0.0.1:0") as node:
-        command = [sys.executable, "-X", "importtime", "-m", "shoal", "kv", "lock", "job"]
-        command += ["--at", format_address(node.address), "--", "true"]
+        command = [sys.executable, "-X", "importtime", "-m", "shoal", "kv"]
+        command += ["--at", format_address(node.address), "lock", "job", "--", "true"]
         loaded = subprocess.run(command, capture_output=True, text=True, check=True).stderr.split()
         assert node.keys() == ["job"]
 
