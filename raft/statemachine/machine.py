@@ -292,12 +292,15 @@ class ReplicatedStateMachine:
             The request number.
 
         Raises:
-            ProposalDropped: The command is too large, or too many commands are pending.
+            ProposalDropped: The command is too large, too many commands are pending, or this
+                server is the leader and exceeds `Settings.unapplied_max`.
         """
         _check_bytes(command, "command")
         if len(command) + ENTRY_OVERHEAD > self.raft.config.payload_size_max:
             raise ProposalDropped(Drop.TOO_LARGE)
         self._check_accepting(len(self._commands.pending))
+        if self.raft.leader == self.raft.id:  # only the leader appends the command to its own log
+            self._check_backlog()
         now, number = self._clock(now), self._next_number()
         if self._is_witness:
             self._outputs.append(RequestFailed(number, _WITNESS, False, context))

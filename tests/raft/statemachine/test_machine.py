@@ -350,6 +350,8 @@ def test_a_stalled_application_causes_no_election_and_bounds_the_log():
             service.run(0.5)
     with pytest.raises(ProposalDropped, match="unapplied_max"):
         service.call("n1", "execute", encode_request(Register()))
+    with pytest.raises(ProposalDropped, match="unapplied_max"):
+        service.call("n1", "submit", b"too many")
     service.server("n1").is_stalled = service.server("n3").is_stalled = False
 
     assert service.request("n3", "submit", b"last").result == b"27"
