@@ -112,14 +112,15 @@ class FrontendReplica(Replica):
 
         The caller may apply log entries while it iterates over the chunks.
         """
-        return self._measured(super().snapshot_pieces(), self.size_since)
+        return self._measured(super().snapshot_pieces(), self.size_since, self.is_snapshot_wanted)
 
-    def _measured(self, pieces: Iterator[bytes], before: int) -> Iterator[bytes]:
+    def _measured(self, pieces: Iterator[bytes], before: int, was_wanted: bool) -> Iterator[bytes]:
         size = 0
         for piece in pieces:
             size += len(piece)
             yield piece
-        self.is_snapshot_wanted = False
+        if was_wanted:  # a request after the start of this snapshot needs another snapshot
+            self.is_snapshot_wanted = False
         self.size_since -= before
         self.size = size + self.size_since
 

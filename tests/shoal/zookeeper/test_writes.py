@@ -242,10 +242,12 @@ def test_the_upgrade_to_version_3_requests_a_snapshot_that_version_2_cannot_read
         return msgpack.unpackb(next(replica.snapshot_pieces())[8:], strict_map_key=False)
 
     assert (len(header()), replica.is_snapshot_wanted) == (5, False)
+    in_progress = replica.snapshot_pieces()
     run(replica, kinds.CONFIGURE, b"", 3)
+    list(in_progress)
     assert (len(header()), replica.is_snapshot_wanted) == (6, True)
     run(replica, kinds.CONFIGURE, b"")
-    assert restored(replica).version == 3
+    assert (restored(replica).version, replica.is_snapshot_wanted) == (3, False)
 
 
 def test_a_snapshot_of_a_later_version_is_rejected():
