@@ -1,1 +1,1 @@
-"""Tests: each reads as a specification; helpers are importable from here."""
+"""Shoal's test suite and its helper modules."""

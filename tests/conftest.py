@@ -1,7 +1,7 @@
-"""Shared test options and fixtures: Hypothesis profiles, seeds, rewriting of transcripts.
+"""Shared test options and fixtures: Hypothesis profiles, seeds and transcript rewriting.
 
-Hypothesis loads a built-in profile named `ci` where `CI` is set; ours replaces it, because this
-file is read later. `--hypothesis-profile` on the command line wins over both.
+Hypothesis loads a built-in profile named `ci` when `CI` is set. This file is loaded later, so its
+profile replaces the built-in one. `--hypothesis-profile` on the command line overrides both.
 """
 
 import argparse

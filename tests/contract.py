@@ -1,8 +1,8 @@
-"""The state machine contract as executable checks, shared by all state machines.
+"""Executable checks of the state machine contract, shared by all state machines.
 
-What it owns: the `Machine` protocol, logs of inputs (`Call`), their replay (`Battery.trace`), one
-checker for each rule that can be seen from outside, and the run under several hash seeds.
-What it must never know: any package. A machine plugs in with a few lines:
+This module provides the `Machine` protocol, input logs (`Call`), log replay (`Battery.trace`), one
+check for each externally observable rule, and a comparison across hash seeds. It must not import
+any of the packages under test. A state machine needs only a few lines to use the checks:
 
     BATTERY = Battery(
         make=lambda rng, now: Memberlist("a", ADDRESS, Config.lan(), rng=rng, now=now),
@@ -21,20 +21,28 @@ What it must never know: any package. A machine plugs in with a few lines:
     def test_the_trace_is_the_same_under_any_hash_seed() -> None:
         assert_same_under_hash_seeds(trace)
 
-The ten rules of docs/concepts/contract.md in seventeen, as they are cited here and in tests:
+The tests divide the ten rules of docs/concepts/contract.md into seventeen:
 
-    C1  inputs take `now` last; queries change nothing    C10 effects may fail
-    C2  `poll` only pops, whenever it is called           C11 nothing leaves before its precondition
-    C3  one owner; any input between any two polls        C12 hooks are pure
-    C4  an older `now` counts as the newest seen          C13 peers can't make it raise
-    C5  an early timeout changes nothing                  C14 misuse raises and changes nothing
-    C6  a timeout on the dot moves the deadline on        C15 all queues and outputs are bounded
-    C7  a late timeout is one round                       C16 outputs can't be changed
-    C8  the same inputs give the same outputs             C17 over is over
-    C9  effects and events share one queue, in order
+    C1  Inputs take `now` as their last argument, and queries change nothing.
+    C2  `poll` only pops an output, regardless of when it is called.
+    C3  A state machine has one owner, which may pass any input between two polls.
+    C4  A `now` that moves backwards is treated as the latest `now` seen.
+    C5  An early timeout changes nothing.
+    C6  A timeout exactly at the deadline advances the deadline.
+    C7  A late timeout fires a periodic timer only once.
+    C8  The same inputs produce the same outputs.
+    C9  Effects and events share one ordered queue.
+    C10 Effects may fail.
+    C11 No output is emitted before its precondition holds.
+    C12 Hooks are pure functions.
+    C13 Input from peers never raises an exception.
+    C14 Misuse raises an exception and changes nothing.
+    C15 All queues and outputs are bounded.
+    C16 Outputs are immutable.
+    C17 A stopped state machine stays stopped.
 
-Most rules are metamorphic: the same log is replayed with something added that must not matter
-(queries, early timeouts, misuse, late polls), and the traces are compared.
+Most checks are metamorphic. They replay a log with additions that must have no effect (queries,
+early timeouts, misuse or late polls), and compare the traces.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Hypothesis strategies that several packages' tests share: logs of inputs, hostile bytes."""
+"""Hypothesis strategies shared by several packages' tests: input logs and malformed bytes."""
 
 from __future__ import annotations
 

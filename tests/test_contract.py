@@ -1,7 +1,7 @@
-"""The contract checks detect each broken rule: toy state machines with one planted fault each.
+"""The contract checks detect each rule violation in toy state machines with one planted bug each.
 
-`Beacon` keeps the contract: it beats to its peers with jitter, answers pings, forgets silent
-peers and can be stopped. Each `Broken...` machine differs from it in one place.
+`Beacon` obeys the contract. It sends heartbeats with jitter, responds to pings, removes silent
+peers and can be stopped. Each `Broken...` state machine differs from `Beacon` in one place.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The names that each package and its simulator offer: no more, no fewer than are pinned here."""
+"""Each package and its simulator export exactly the names that are listed here."""
 
 from __future__ import annotations
 

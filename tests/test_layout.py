@@ -1,7 +1,7 @@
-"""The layout, as rules over the source: independence, purity, sizes, copies.
+"""Static rules for the source code: package independence, purity, size limits and shared copies.
 
-It reads source with `ast` and runs none of it. A package of the five is looked at as soon as its
-folder has a module; if it needs less than others, it adds a line in `THIRD_PARTY`.
+The tests parse the source with `ast` and do not run it. Each of the five protocol packages is
+checked. `THIRD_PARTY` restricts a package's third-party imports.
 """
 
 from __future__ import annotations

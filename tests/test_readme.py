@@ -1,6 +1,6 @@
-"""The README is true: its code runs, and its commands are the ones that CI runs.
+"""The README's code runs, and its commands are the commands that CI runs.
 
-The `>>>` examples are run by pytest itself (`--doctest-glob=README.md`).
+pytest runs the `>>>` examples directly (`--doctest-glob=README.md`).
 """
 
 from __future__ import annotations

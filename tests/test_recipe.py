@@ -1,4 +1,4 @@
-"""The recipe for testing one's own code, `examples/test_counter.py`, finds planted bugs."""
+"""The example of testing an application, `examples/test_counter.py`, finds planted bugs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Modules of earlier releases are found under their names, and are the same modules."""
+"""Modules that moved can still be imported under their released names, as the same objects."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""The records that every simulator writes: one format, whatever happens to a cluster."""
+"""The trace format that all simulators share, for every kind of cluster event."""
 
 from __future__ import annotations
 

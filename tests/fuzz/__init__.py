@@ -1,8 +1,8 @@
-"""Random bytes for everything that reads what others wrote: nothing raises, or costs too much.
+"""Fuzz tests for all code that parses untrusted input: no unexpected exception or excessive cost.
 
     python -m tests.fuzz                          list the targets
-    python -m tests.fuzz TARGET SECONDS           run one; by `atheris`, where it is installed
-    python -m tests.fuzz all 30 --jobs 2          run all of them, as CI does
+    python -m tests.fuzz TARGET SECONDS           run one target, with `atheris` if installed
+    python -m tests.fuzz all 30 --jobs 2          run all targets, as CI does
 
-Without `atheris` a run is repeated by its `--seed`. What fails is printed with all that led there.
+Without `atheris`, `--seed` reproduces a run. A failure is printed with the inputs that caused it.
 """

@@ -1,4 +1,4 @@
-"""The command; see the package."""
+"""The fuzzer's command line; see the package docstring."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""One run of one target: inputs, what they cost, and what to print where one goes wrong.
+"""Runs one fuzz target: generates inputs, limits their cost and reports failures.
 
-An input whose outcome was not seen before joins the samples: so a run finds its way into a format
-without knowing it. A target that keeps state begins anew after `EPISODE` inputs, so that what
-failed can be repeated from its few inputs alone.
+An input with a new outcome is added to the samples, so a run explores a format without a grammar. A
+stateful target is reset after `EPISODE` inputs, so a short input sequence reproduces any failure.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Targets: what a server of a replicated log reads from its peers, its clients and its disk."""
+"""Fuzz targets for the data that a Raft server reads from peers, clients and its disk."""
 
 from __future__ import annotations
 

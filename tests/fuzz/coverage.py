@@ -1,6 +1,6 @@
-"""The same targets run by `atheris`, which finds inputs that reach new code.
+"""Runs the fuzz targets under `atheris`, a coverage-guided fuzzer.
 
-It has to see the packages before anybody else imports them, so targets are imported in here.
+`atheris` must instrument the packages on their first import, so this module imports the targets.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Targets: what a member of a gossip pool reads from anybody."""
+"""Fuzz targets for the data that a member of a gossip pool receives from the network."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Random inputs that are nearly right: samples that are cut, joined, nested and lied in.
+"""Generates nearly valid inputs by truncating, splicing and nesting samples and forging lengths.
 
-Owns chance and bytes, and knows no format but msgpack's headers, which most of ours are made of.
+The only format that the mutations understand is msgpack's headers, which most Shoal formats use.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Runs without `atheris`: one target in this process, or all of them in a process each."""
+"""Fuzzes without `atheris`: one target in this process, or each target in a separate process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Targets: what people save, write and bring along."""
+"""Fuzz targets for files and text that users write or import."""
 
 from __future__ import annotations
 

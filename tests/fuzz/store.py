@@ -1,4 +1,4 @@
-"""Targets: what the replicated store reads from clients, peers, its log and its snapshots."""
+"""Fuzz targets for the data that the store reads from clients, peers, its log and snapshots."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A run finds what it is there for, and says how to repeat it."""
+"""The fuzzer detects failures and reports how to reproduce them."""
 
 import time
 from collections.abc import Callable

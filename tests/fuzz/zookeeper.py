@@ -1,4 +1,4 @@
-"""Target: what ZooKeeper's clients ask. An input is the number of a request, and its body."""
+"""Fuzz target for ZooKeeper client requests. An input is an opcode followed by a request body."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Real peers, driven on loopback."""
+"""Interoperability tests against upstream programs, over loopback."""

@@ -1,8 +1,8 @@
-"""Real `serf agent` processes and members of ours, side by side on loopback.
+"""Runs real `serf agent` processes and Shoal members together on loopback.
 
-An agent is a process of Debian's package `serf` (0.9.4), driven and watched by its own command
-line. A member of ours runs on the asyncio driver, in this process or (to be stopped and killed)
-in one of its own. Everything waits for conditions with deadlines; nothing sleeps and hopes.
+An agent is a process from Debian's `serf` package (0.9.4), controlled and observed through the
+`serf` command. A Shoal member runs on the asyncio driver, either in this process or, if a test must
+pause or kill it, in a separate process. All waits are for conditions and have timeouts.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Fixtures that start real agents and members of ours, and end all of them after the test."""
+"""Fixtures that start Serf agents and Shoal members, and stop them after the test."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Our agent on a network that loses packets: `python lossy_agent.py LOSS FLAG ...`.
+"""Runs Shoal's Serf agent with packet loss: `python lossy_agent.py LOSS FLAG ...`.
 
-Loss is a probability; packets are dropped in the driver, on their way out and on their way in.
+`LOSS` is the probability that the driver drops an incoming or outgoing packet.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""One member of ours as a process: `python -m tests.interop.member NAME SEED [KEY-IN-HEX]`."""
+"""Runs a Shoal member as a process: `python -m tests.interop.member NAME SEED [KEY-IN-HEX]`."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Agents of ours beside theirs: the same process to a test, whoever wrote it.
+"""A common test interface for Shoal's Serf agent and HashiCorp's Serf agent.
 
-`OurAgent` is examples/serf_agent.py under the flags and the configuration file that a real agent
-is given, driven by the same `serf` command. Where a test takes a kind of agent, it is run with
-both: what it expects of ours is thereby known to be what theirs does.
+`OurAgent` runs Shoal's agent with the same flags and configuration file as a real agent, and
+controls it with the same `serf` command. A test that is parametrised by agent kind runs with both
+kinds, which confirms that its expectations match Serf's behaviour.
 """
 
 from __future__ import annotations

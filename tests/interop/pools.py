@@ -1,4 +1,4 @@
-"""Three agents of theirs and two of ours in one pool."""
+"""A pool of three Serf agents and two Shoal agents."""
 
 from __future__ import annotations
 

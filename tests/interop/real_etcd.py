@@ -1,7 +1,7 @@
-"""A real etcd behind the face of our façade: the same requests, the same answers.
+"""Adapts a real etcd to the request and response types of `kvstore.dialects.etcd`.
 
-Each `RealEtcd` has a corner of the server to itself: keys under a prefix, leases from a number
-on, and revisions counted from where the server stood at its beginning, as 1.
+Each `RealEtcd` uses an isolated part of the server, with a key prefix and a range of lease IDs.
+Revisions are renumbered so that the server's revision at the start is 1.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""A real ZooKeeper behind the face of our façade: the same requests, the same answers.
+"""Adapts a real ZooKeeper to the request and response types of `kvstore.dialects.zookeeper`.
 
-Each `RealZooKeeper` has a corner of the server to itself: a node that stands for "/". Transaction
-ids are counted from there on. Requests go as they are: kazoo's client would mend paths before.
-Events are taken from the wire, as kazoo tells each watch once only.
+Each `RealZooKeeper` uses a separate node as its root, and counts zxids from that node's creation.
+Requests are sent unmodified, because kazoo's client would normalise their paths. Events are read
+from the wire, because kazoo calls each watcher only once.
 """
 
 from __future__ import annotations

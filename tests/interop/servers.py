@@ -1,7 +1,7 @@
-"""Real etcd and ZooKeeper servers on loopback, one process each, on ports of their own.
+"""Runs real etcd and ZooKeeper servers on loopback, each in one process on dedicated ports.
 
-Both are Debian packages. A server starts on an empty data directory and is killed afterwards.
-etcd is spoken to over its JSON gateway, ZooKeeper through PyPI's `kazoo`.
+Both come from Debian packages. A server starts with an empty data directory and is killed
+afterwards. The tests use etcd's JSON gateway, and PyPI's `kazoo` for ZooKeeper.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The original `serf` command drives our agent: each test is run with theirs and with ours."""
+"""HashiCorp's `serf` command controls Shoal's agent. Each test also runs against Serf's agent."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The key of a running cluster is changed as the manual says, by the real `serf`."""
+"""The manual's key rotation procedure works on a running cluster with the real `serf` command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal.connect` with a real etcd: its own clients, its security, and lost responses."""
+"""`shoal.connect` with a real etcd: other etcd clients, security settings and lost responses."""
 
 import asyncio
 import json

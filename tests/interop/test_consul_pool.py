@@ -1,6 +1,6 @@
-"""Our agent in the pool of a real Consul server, as the manual has it.
+"""Shoal's Serf agent joins a real Consul server's pool, as the manual describes.
 
-conda-forge has the program: `micromamba install -c conda-forge consul`.
+Install Consul with `micromamba install -c conda-forge consul`.
 """
 
 from __future__ import annotations

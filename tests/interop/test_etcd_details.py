@@ -1,4 +1,4 @@
-"""What watches, leases and limits of our etcd do, beside a real one."""
+"""Compares the watches, leases and limits of the etcd dialect with a real etcd."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Our etcd beside a real one: the same requests, the same answers, revisions and events included.
+"""The etcd dialect returns the same responses, revisions and events as a real etcd.
 
-What may differ is listed in `kvstore.dialects.etcd`.
+`kvstore.dialects.etcd` lists the permitted differences.
 """
 
 from __future__ import annotations

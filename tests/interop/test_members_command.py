@@ -1,4 +1,4 @@
-"""`shoal members` asks a real Serf agent, without joining it."""
+"""`shoal members` queries a real Serf agent without joining its pool."""
 
 from __future__ import annotations
 

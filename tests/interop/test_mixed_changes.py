@@ -1,4 +1,4 @@
-"""Members that join, leave and fail in a pool of theirs and ours, from either side."""
+"""Joins, leaves and failures of both kinds of agent in a mixed pool of Serf and Shoal agents."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two hundred events a second in a mixed pool whose members of ours lose packets."""
+"""200 events per second in a mixed pool whose Shoal members lose packets."""
 
 from __future__ import annotations
 

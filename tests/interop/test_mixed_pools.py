@@ -1,6 +1,6 @@
 """Three Serf agents and two Shoal agents in one pool must be indistinguishable.
 
-Each test that starts something does so from both sides, plain and encrypted.
+Each operation is initiated from both kinds of agent, with and without encryption.
 """
 
 from __future__ import annotations

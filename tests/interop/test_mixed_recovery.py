@@ -1,4 +1,4 @@
-"""Agents that come back to a pool of theirs and ours, whoever wrote their snapshot."""
+"""Agents rejoin a mixed pool from a snapshot written by either Serf or Shoal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Many members: large exchanges with an agent, and a mixed pool that stays calm."""
+"""Large pools: a large push/pull with a Serf agent, and the stability of a mixed pool."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The main job, as a guest in a real Serf pool."""
+"""`examples/cluster.py` joins a real Serf pool without disturbing it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Members that die, freeze and wake up again, on either side of a mixed pool."""
+"""Serf and Shoal members that are killed, paused and resumed in a mixed pool."""
 
 from __future__ import annotations
 

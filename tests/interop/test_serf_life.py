@@ -1,6 +1,6 @@
-"""The life of a member in a pool of real Serf agents, plain and encrypted, compressed and not.
+"""A member's life cycle among real Serf agents, with and without encryption and compression.
 
-Serf's agents learn of us what `serf members` shows; we learn of them what our events say.
+The tests check Serf's view with `serf members`, and Shoal's view through the member's events.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The real servers answer: what every comparison with them stands on."""
+"""Smoke tests of the real etcd and ZooKeeper servers that the comparison tests depend on."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Every byte that HashiCorp's library and real Serf agents wrote, read and written again.
+"""Decodes and re-encodes bytes recorded from HashiCorp's library and from real Serf agents.
 
-`vectors/memberlist.json` and `lzw.json` were made by the newest library, `capture.json` holds
-whole conversations of agents of several ages. What is not read as upstream reads it stands in
-`STRICTER`, what is not written as upstream wrote it in `NOT_CANONICAL`, each with its reason.
+`vectors/memberlist.json` and `lzw.json` come from the newest library version. `capture.json`
+contains complete exchanges between agents of several versions. `STRICTER` lists decoding
+differences from upstream, and `NOT_CANONICAL` lists encoding differences, each with a reason.
 """
 
 import base64

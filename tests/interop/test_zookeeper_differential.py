@@ -1,6 +1,6 @@
-"""Our ZooKeeper beside a real one: the same requests, the same answers, zxids and events included.
+"""The ZooKeeper dialect returns the same responses, zxids and events as a real ZooKeeper.
 
-What may differ is listed in `kvstore.dialects.zookeeper`.
+`kvstore.dialects.zookeeper` lists the permitted differences.
 """
 
 from __future__ import annotations

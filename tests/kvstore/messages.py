@@ -1,4 +1,4 @@
-"""Commands and results of every kind: one with all fields set, and strategies for any."""
+"""A fully populated example and a Hypothesis strategy for every command and result type."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Attacks on the store: what a hostile peer, a careless program and a long run can do to it.
+"""The store withstands malicious peers, careless callers and long runs.
 
-Costs are counted, in rows and in bytes, never timed.
+Costs are counted in rows and bytes, and are never timed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The configuration: every field is checked when it is made."""
+"""Every configuration field is validated on construction."""
 
 from __future__ import annotations
 

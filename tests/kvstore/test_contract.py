@@ -1,7 +1,7 @@
-"""The rules of the contract, for the store and for its hub of watches.
+"""The contract rules that apply to `Store` and `Watches`.
 
-Numbers are those of tests/contract.py, whose battery is for machines with one queue: a store has
-neither queue nor timers, and a hub is polled watch by watch.
+The rule numbers are from tests/contract.py. That module's checks need a single output queue, but a
+`Store` has no queue or timers, and `Watches` is polled separately for each watch.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Revisions that count changes, as etcd's do, and belong to the replicated state."""
+"""Revisions that count changes, as in etcd, and are part of the replicated state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Hidden keys: a program's own state in the tree, which its users' selections leave out."""
+"""Hidden keys store a program's internal state and are excluded from users' selections."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where a prefix ends."""
+"""Computing the end of a prefix's key range."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""A field of a wrong type, in any command: a result where a log holds it, for a log may hold
-anything, and an error where a program applies it."""
+"""A field of the wrong type gives an error result in a log entry, and raises in a direct call."""
 
 from __future__ import annotations
 

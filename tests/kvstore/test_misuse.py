@@ -1,4 +1,4 @@
-"""Misuse of the public API works or raises: spent objects, foreign handles, None, truth values."""
+"""Misuse of the API works or raises: closed objects, foreign handles, None and booleans."""
 
 import copy
 import warnings

@@ -1,4 +1,4 @@
-"""Plain values: their fields say whether they are equal, and how they print."""
+"""Equality, hashing and `repr` of value classes are derived from their fields."""
 
 import attrs
 import pytest

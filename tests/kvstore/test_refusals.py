@@ -1,4 +1,4 @@
-"""Refusals: each has a code of its own and explains itself in a sentence."""
+"""Each `Refusal` has a unique code and a readable message."""
 
 from __future__ import annotations
 

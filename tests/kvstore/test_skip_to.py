@@ -1,4 +1,4 @@
-"""A store that was restored from an outdated copy continues above the lost cluster's numbers."""
+"""A store restored from an outdated copy skips the revisions and IDs that the lost cluster used."""
 
 from __future__ import annotations
 

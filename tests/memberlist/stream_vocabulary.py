@@ -1,7 +1,8 @@
-"""Helpers for stream messages, and for connecting state machines by hand.
+"""Helpers for stream messages, and for connecting state machines manually.
 
-`speech` reads what is written to streams as `vocabulary.drain` reads datagrams. A `Wire` carries
-everything at once and in order; a test says who can't reach whom, and when time passes.
+`speech` decodes stream output, as `vocabulary.drain` decodes datagrams. A `Wire` delivers
+everything immediately and in order. The test controls which members are unreachable and when time
+advances.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Pings from the other side: answers, help for others, pings by hand and to old addresses."""
+"""Incoming pings, indirect pings for other members, manual pings and pings to old addresses."""
 
 from typing import Any
 

@@ -1,6 +1,6 @@
 """Hostile peers and invalid calls cause no crash, unbounded growth or long delay.
 
-Each test is an attack that once worked.
+Each test is a regression test for a past bug.
 """
 
 from __future__ import annotations

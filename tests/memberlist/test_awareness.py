@@ -1,4 +1,4 @@
-"""Lifeguard's local health multiplier: a score that saturates on both sides, and what it scales."""
+"""Lifeguard's local health multiplier: the score's bounds, and the durations that it scales."""
 
 import json
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Several members connected by hand: updates from one reach the others."""
+"""Updates propagate between several manually connected members."""
 
 import random
 from typing import Any

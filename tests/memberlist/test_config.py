@@ -1,4 +1,4 @@
-"""The knobs: presets as memberlist's, and combinations that make no sense refused with a reason."""
+"""The presets match memberlist's, and invalid settings are rejected with a reason."""
 
 import inspect
 import math

@@ -1,4 +1,4 @@
-"""The machine under the contract's battery: hostile bytes, wrong calls, odd times."""
+"""`Memberlist` under the contract checks: malformed bytes, invalid calls and unusual times."""
 
 from __future__ import annotations
 

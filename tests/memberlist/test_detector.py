@@ -1,7 +1,7 @@
 """The failure detector: the timeline of each probe, and indirect pings as a helper.
 
-Machine `a` probes b, c and d. A probe's ping goes out at `probe.at`; in the LAN preset helpers are
-asked half a second later, and the probe ends after a second.
+Member `a` probes b, c and d. A probe's ping is sent at `probe.at`. With the LAN preset, indirect
+pings are requested half a second later, and the probe ends after one second.
 """
 
 import itertools

@@ -1,4 +1,4 @@
-"""Streams: joins, push/pulls, reliable messages, stream pings; their limits, deadlines and ends."""
+"""Streams for joins, push/pulls, reliable messages and pings: limits, deadlines and closing."""
 
 import random
 from typing import Any

@@ -1,4 +1,4 @@
-"""Finding each other again after a partition that outlasted everybody's memory of the dead."""
+"""Members reconnect after a partition that lasted longer than the records of dead members."""
 
 from itertools import pairwise
 from typing import Any

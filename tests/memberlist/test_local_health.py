@@ -1,6 +1,6 @@
-"""The detector's trust in itself: the health score, late nacks, and Lifeguard to the letter.
+"""Local health: the health score, late nacks, and the exact behaviour of the Lifeguard paper.
 
-Machine `a` probes b, c and d, as in `test_detector`.
+Member `a` probes b, c and d, as in `test_detector`.
 """
 
 import heapq

@@ -1,4 +1,4 @@
-"""The member table: records, the probe rotation, random picks, and since when."""
+"""The member table: records, probe order, random selection and state change times."""
 
 import random
 import tracemalloc

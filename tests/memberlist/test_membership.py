@@ -1,7 +1,8 @@
 """The rules for accepting claims about members, tested as message exchanges.
 
-Machine `a` listens; `b`, `c` and `d` are the others. With `knows="bcd"` there are four members,
-so that a suspicion wants two confirmations (LAN: 4 - 2) and runs from 24 s down to 4 s.
+Member `a` receives the messages; `b`, `c` and `d` are its peers. With `knows="bcd"` there are four
+members, so a suspicion expects two confirmations (LAN: 4 - 2), which reduce its timeout from 24 s
+to 4 s.
 """
 
 import pytest

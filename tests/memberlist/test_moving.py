@@ -1,4 +1,4 @@
-"""A name that is claimed from another address: a member that moved, or a second one."""
+"""A known name appears at another address: either the member moved, or there is a name conflict."""
 
 import random
 from typing import Any

@@ -1,4 +1,4 @@
-"""A member's record, and the two forms of an IP."""
+"""A member's record, and the packed and string forms of an IP address."""
 
 import pytest
 from hypothesis import given

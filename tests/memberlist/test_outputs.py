@@ -1,4 +1,4 @@
-"""Outputs: two families in one queue, unchangeable, each said to be one or the other."""
+"""Every output is immutable and is either an effect or an event."""
 
 import inspect
 from typing import get_args

@@ -1,10 +1,10 @@
-"""What the papers say a member does, sentence by sentence, shown on single machines.
+"""The papers' rules for a single member, tested statement by statement.
 
 SWIM is Das, Gupta, Motivala: "SWIM: Scalable Weakly-consistent Infection-style Process Group
 Membership Protocol" (DSN 2002). Lifeguard is Dadgar, Phillips, Currey: "Lifeguard: Local Health
-Awareness for More Accurate Failure Detection" (DSN 2018). What they say of whole clusters
-(detection times, false positives, load) is in tests/simulation/test_papers.py. Where memberlist
-departs from a paper and we follow it, the test says so.
+Awareness for More Accurate Failure Detection" (DSN 2018). tests/simulation/test_papers.py covers
+their results for whole clusters: detection times, false positives and load. Each test notes where
+Shoal follows HashiCorp's memberlist instead of a paper.
 """
 
 import math

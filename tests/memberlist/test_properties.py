@@ -1,7 +1,7 @@
 """Invariants hold for two or three members under any sequence of steps.
 
-The rules are what an environment does: packets come late, twice or never, streams are cut, time
-passes for one and not for the other, members crash, return, leave and change their metadata.
+The steps delay, duplicate or drop packets, break streams, and advance each member's clock
+separately. Members also crash, restart, leave and change their metadata.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""The package's README names everything that a user can meet, and nothing that isn't there.
+"""The package's README documents every event and rejection, and uses only names that exist.
 
-Its `>>>` examples are run by pytest itself (`--doctest-glob=README.md`).
+pytest runs the `>>>` examples directly (`--doctest-glob=README.md`).
 """
 
 import re

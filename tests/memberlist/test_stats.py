@@ -1,4 +1,4 @@
-"""The counters: they begin at nothing, only grow, and count each thing once."""
+"""The counters start at zero, never decrease, and count each occurrence once."""
 
 import attrs
 import pytest

@@ -1,4 +1,4 @@
-"""Reliable messages and stream pings: one message on a stream of its own."""
+"""Reliable messages and stream pings, each of which uses a separate stream."""
 
 from typing import Any
 

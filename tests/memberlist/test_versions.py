@@ -1,4 +1,4 @@
-"""The protocol's versions: the matrix of upstream's tests, and what peers understand."""
+"""Protocol version compatibility, including the version matrix from upstream's tests."""
 
 import pytest
 

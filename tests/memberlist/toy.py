@@ -1,6 +1,6 @@
-"""A toy state machine that follows the contract and emits whatever a test specifies.
+"""A toy state machine that follows the contract and emits the outputs that a test specifies.
 
-It pings its neighbours once a second, writes down every input, and echoes what comes in streams.
+It pings its neighbours once per second, records every input, and echoes data received on streams.
 """
 
 from collections import deque

@@ -1,15 +1,15 @@
-"""The words in which memberlist's tests speak: members by name, messages by meaning.
+"""Helpers for memberlist's tests, which refer to members by name and build messages concisely.
 
-A member's address follows from its name, so that a test says `"b"` and never an address. What a
-machine puts out is read with `drain`: datagrams come as `Sent`, with the messages inside them.
+A member's address is derived from its name, so a test can write `"b"` instead of an address.
+`drain` returns a state machine's outputs, with each datagram decoded into a `Sent`.
 
     a = machine("a", knows="bc")
     deliver(a, suspect("c", by="b"), source="b", now=1.0)
 
     assert drain(a) == [MemberSuspected(...)]
 
-Machines are quiet unless told otherwise: nothing runs but the failure detector (`QUIET`), and
-their own introduction was told already, so that it rides on no packet.
+By default only the failure detector is enabled (`QUIET`). The member's initial alive message has
+already been sent, so it is not piggybacked on any packet.
 """
 
 from __future__ import annotations

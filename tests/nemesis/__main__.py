@@ -1,4 +1,4 @@
-"""`python -m tests.nemesis`: a long run, with faults in a random order."""
+"""`python -m tests.nemesis`: a long run with faults in random order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What clients do on each host, until they are killed."""
+"""The client workloads, which run on each host until they are killed."""
 
 from __future__ import annotations
 

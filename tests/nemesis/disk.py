@@ -1,7 +1,7 @@
-"""What a disk forgets in a power cut: all that was written and not synced.
+"""Simulates a power cut by discarding all writes that were not synced.
 
-The process of a server notes what each write replaces (`record`), in a journal that outlives it.
-After the process was killed, `forget` puts back what no sync covers, newest first.
+`record` makes a server process log the data that each write replaces, in a journal that survives
+the process. After the process is killed, `forget` undoes the unsynced writes, newest first.
 """
 
 from __future__ import annotations

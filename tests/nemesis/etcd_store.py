@@ -1,4 +1,4 @@
-"""An etcd as a store for clients: gRPC's own library, and the messages of etcd."""
+"""The clients' store interface for etcd, implemented with `grpcio` and etcd's messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What can happen to a cluster. Each fault is a block: it begins, and is over at the end."""
+"""The faults. Each is a context manager that injects the fault on entry and heals it on exit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What clients write down: a line of JSON for each thing that they do or see."""
+"""Client histories, with one line of JSON for each operation or observation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The process of a host: clients, with a node or beside a server of another interface."""
+"""A host's process, which runs clients with a `Node` or against an etcd or ZooKeeper server."""
 
 from __future__ import annotations
 

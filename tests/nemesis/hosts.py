@@ -1,6 +1,6 @@
-"""Test hosts: a network namespace each, on a bridge in a namespace of its own.
+"""Test hosts, each in a network namespace, connected by a bridge in a separate namespace.
 
-Nothing here reaches beyond the namespaces: no route leads out of them.
+No route leads out of the namespaces, so no traffic can leave them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Whether a correct store may have told clients what they saw."""
+"""Checks whether a correct store could have produced the clients' histories."""
 
 from __future__ import annotations
 

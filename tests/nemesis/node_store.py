@@ -1,4 +1,4 @@
-"""`shoal.Node` as a store for clients."""
+"""The clients' store interface for `shoal.Node`."""
 
 from __future__ import annotations
 

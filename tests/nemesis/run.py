@@ -1,4 +1,4 @@
-"""A run: a cluster, some faults one after the other, and the verdict on what clients saw."""
+"""One run: starts a cluster, injects faults in sequence, and checks the clients' histories."""
 
 from __future__ import annotations
 

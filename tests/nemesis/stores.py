@@ -1,4 +1,4 @@
-"""The stores that clients use, with the same few calls."""
+"""The common interface of the stores that the clients use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Servers of `shoal etcd` under faults, as clients of etcd see them."""
+"""`shoal etcd` servers under fault injection, observed by etcd clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cluster under every fault, and whether the judge would have seen a wrong answer."""
+"""A cluster under every fault, and tests that the history checks detect wrong responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Servers of `shoal zookeeper` under faults, as kazoo sees them."""
+"""`shoal zookeeper` servers under fault injection, observed by kazoo clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A ZooKeeper as a store for clients, by kazoo."""
+"""The clients' store interface for ZooKeeper, implemented with kazoo."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Tests of the package, file by file, and its properties."""
+"""Unit, scenario and property tests of `raft`."""

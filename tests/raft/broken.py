@@ -1,9 +1,9 @@
-"""Every place of a module broken, one at a time, to see which ones no test notices.
+"""Mutation testing: applies one mutation at a time to a module, and lists the survivors.
 
-`python -m tests.raft.broken raft.server.log` prints them. A place is a comparison, a condition, a
-number, a statement that is there for its effect. What is printed lacks a test, or changes nothing
-that can be seen: it makes things faster, or something else ensures the same. `tests.raft.planted`
-has the bugs that are worth a name.
+Run `python -m tests.raft.broken raft.server.log`. Mutations change comparisons, conditions, numbers
+and statements with side effects. A surviving mutation either reveals a missing test or has no
+observable effect, for example in an optimisation or a redundant check. `tests.raft.planted`
+contains specific, named bugs.
 """
 
 from __future__ import annotations

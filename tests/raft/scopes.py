@@ -1,7 +1,7 @@
-"""What is searched exhaustively: small clusters, each about one of Raft's arguments.
+"""The scopes of the exhaustive search: small clusters that each test one Raft safety argument.
 
-`python -m tests.raft.scopes` searches all of them, or those named, and prints how much there was
-to see; `--bug` plants one of `tests.raft.planted` first.
+`python -m tests.raft.scopes` searches all scopes, or the named ones, and prints the size of each
+search. `--bug` first plants a bug from `tests.raft.planted`.
 """
 
 from __future__ import annotations

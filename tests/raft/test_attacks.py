@@ -1,6 +1,6 @@
 """Malicious or faulty peers and careless callers cause no crash, growth or corruption.
 
-Each test is a message or a call that was once taken wrongly.
+Each test is a regression test for a message or call that was once mishandled.
 """
 
 from __future__ import annotations

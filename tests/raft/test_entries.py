@@ -1,4 +1,4 @@
-"""Many entries as one value: slices, terms, marks, sizes."""
+"""`Entries`, a batch of log entries: slices, terms, marks and sizes."""
 
 from __future__ import annotations
 

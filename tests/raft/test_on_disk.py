@@ -1,7 +1,7 @@
 """`Raft`, the write-ahead log and the codec working together.
 
-Every message goes through the codec, every `Persist` through a log on a simulated disk; servers
-are killed and cut from power after any operation of their disks.
+Every message passes through the codec, and every `Persist` is written to a log on a simulated disk.
+Servers are killed or lose power after any disk operation.
 """
 
 from __future__ import annotations

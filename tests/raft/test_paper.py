@@ -1,4 +1,4 @@
-"""The Raft paper's rules, a test for each sentence that a server can break."""
+"""The Raft paper's rules, with one test for each rule that a server could violate."""
 
 from __future__ import annotations
 

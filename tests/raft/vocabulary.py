@@ -1,6 +1,7 @@
 """Helpers for raft tests: a small cluster with manual message delivery and disk syncs.
 
-Not a simulator: no faults happen by themselves. `Servers` holds machines and what they put out.
+Unlike the simulator, these helpers inject no faults automatically. `Servers` holds the state
+machines and their outputs.
 """
 
 from __future__ import annotations

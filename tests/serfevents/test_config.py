@@ -1,4 +1,4 @@
-"""Knobs: a configuration that exists is usable. (The defaults are wire/test_vectors.py's.)"""
+"""Configuration validation. wire/test_vectors.py checks the default values."""
 
 import inspect
 from typing import Any

@@ -1,4 +1,4 @@
-"""Two members of one name: seen, put to the vote, decided."""
+"""Name conflicts: detection, voting and resolution."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""The contract battery over a machine with little room in every queue."""
+"""`SerfEvents` under the contract checks, with small limits on every queue."""
 
 from __future__ import annotations
 

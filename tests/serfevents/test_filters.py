@@ -1,4 +1,4 @@
-"""Whom a query concerns. (Upstream's vectors are in wire/test_vectors.py.)"""
+"""Query filters, which select the recipients. Upstream's vectors are in wire/test_vectors.py."""
 
 import pytest
 

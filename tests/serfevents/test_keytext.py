@@ -1,4 +1,4 @@
-"""Keys as base64, held against the standard library's."""
+"""Base64 encoding of keys, compared with the standard library."""
 
 import base64
 

@@ -1,4 +1,4 @@
-"""The logical clock: always ahead of what it has seen. Source: serf/lamport_test.go."""
+"""The Lamport clock stays ahead of every witnessed time. Source: serf/lamport_test.go."""
 
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,4 +1,4 @@
-"""Records of members, and the two forms of an IP."""
+"""Member records, and the packed and string forms of an IP address."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Payloads that came lately: a repeat is known by its bytes, and old ones are forgotten."""
+"""The cache of recent payloads recognises duplicates by their bytes and evicts old payloads."""
 
 import pytest
 from hypothesis import given

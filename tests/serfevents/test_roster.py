@@ -1,4 +1,4 @@
-"""The table of members: found by name, address and chance; consistent after anything."""
+"""The member table: lookup by name and address, random selection, and consistency."""
 
 import random
 from typing import Any

@@ -1,4 +1,4 @@
-"""The machine as a whole: its life from the first member to the last output."""
+"""The life cycle of `SerfEvents`, from construction to shutdown."""
 
 import random
 from typing import Any

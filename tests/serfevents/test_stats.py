@@ -1,4 +1,4 @@
-"""The counters: they begin at nothing, and Serf's are found under its names."""
+"""The counters start at zero, and Serf's metrics are available under Serf's names."""
 
 import attrs
 

@@ -1,4 +1,4 @@
-"""Each rule of a simulated cluster must be able to break."""
+"""Each invariant of the simulated cluster detects a violation."""
 
 from __future__ import annotations
 

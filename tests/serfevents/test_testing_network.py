@@ -1,4 +1,4 @@
-"""The links between simulated members: what they do to packets, and what a pause does."""
+"""The simulated network: packet faults and paused members."""
 
 from __future__ import annotations
 

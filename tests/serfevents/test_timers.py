@@ -1,4 +1,4 @@
-"""One heap of deadlines: order, cancellation, and that nothing is lost or kept."""
+"""The timer heap: ordering and cancellation, with no lost or leaked timers."""
 
 from typing import Any
 

@@ -1,7 +1,7 @@
-"""The words in which serfevents' tests speak: members by name, messages by meaning.
+"""Helpers for serfevents' tests, which refer to members by name and build messages concisely.
 
-A member's address follows from its name. What a machine puts out is read with `drain`; broadcasts
-and replies come as `Told` and `Sent`, with the message inside them.
+A member's address is derived from its name. `drain` returns a state machine's outputs, with each
+broadcast decoded into a `Told` and each reply into a `Sent`.
 
     a = machine("a", knows="bc")
     hears(a, leave("c", 5), source="b")

@@ -1,6 +1,7 @@
-"""A headless Chromium, driven through its DevTools pipe: what tests of pages need of it.
+"""Controls a headless Chromium through its DevTools pipe, for tests of HTML pages.
 
-python -m tests.shoal.browser PAGE PICTURE      saves a picture of a page; #... picks the moment
+`python -m tests.shoal.browser PAGE PICTURE` saves a screenshot. A URL fragment (`#...`) selects the
+time within a replay.
 """
 
 from __future__ import annotations

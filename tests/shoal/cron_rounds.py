@@ -1,9 +1,9 @@
-"""Three processes of `examples/cron.py`, killed and paused in turn: what they did is checked.
+"""Kills and pauses three `examples/cron.py` processes in turn, and checks their output.
 
     python -m tests.shoal.cron_rounds --rounds 60 --seed 1
 
-Owns the processes and the judgement. No second's job runs twice, the count of runs never goes
-back, and what a process was told that it had claimed is in the store at the end.
+The checks are that no second's job runs twice, that the run count never decreases, and that every
+acknowledged claim is in the store at the end.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""A toy state machine that obeys the contract, and a way to run any machine on any driver.
+"""A toy state machine that obeys the contract, and hosts that run a state machine on any driver.
 
-Tests of drivers ask what a driver does with effects and sockets, so the toy does what it is told
-and reports every input as an event. A host gives the three drivers one blocking face: `call`,
-`ask`, `wait` (for a condition, with a deadline: nothing here sleeps and hopes) and `close`.
+Driver tests check how a driver handles effects and sockets, so the toy emits the effects that a
+test requests and reports every input as an event. A host gives the three drivers one blocking
+interface: `call`, `ask`, `wait` (for a condition, with a timeout) and `close`.
 """
 
 from __future__ import annotations

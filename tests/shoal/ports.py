@@ -1,8 +1,8 @@
-"""Ports for servers that have to know them before they run: free when picked, free when taken.
+"""Allocates free ports for servers whose ports must be known before they start.
 
-The system gives ports from 32768 on to whoever asks for any (Linux), so none of those is picked.
-Nor do two test processes on this machine pick the same one: each port has a byte in a file, locked
-by the process that picked it until that ends.
+Linux assigns ephemeral ports from 32768 upwards, so only lower ports are used. To prevent two test
+processes from choosing the same port, each port has a byte in a shared file. A process locks that
+byte until it exits.
 """
 
 from __future__ import annotations

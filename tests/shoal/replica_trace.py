@@ -1,6 +1,6 @@
 """Apply log entries from standard input, one per line in hexadecimal, and print each result.
 
-A program of its own, so that every Python can run it: `test_python_versions.py` compares them.
+This is a separate program so that `test_python_versions.py` can compare it across Python versions.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The cron of the examples, by a few rounds of `cron_rounds`; CI plays sixty."""
+"""Tests `examples/cron.py` with a few rounds of `cron_rounds`. CI runs sixty rounds."""
 
 from __future__ import annotations
 

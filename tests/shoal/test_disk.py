@@ -1,4 +1,4 @@
-"""The log on real files: the checks for storages, power cuts, and a disk that is full."""
+"""The log on real files: storage conformance checks, power cuts and a full disk."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""All drivers do the same with the same machine, over real sockets on loopback."""
+"""All drivers behave identically with the same state machine, over real loopback sockets."""
 
 from __future__ import annotations
 

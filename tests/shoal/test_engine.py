@@ -1,4 +1,4 @@
-"""The thread of members and nodes, and the ways to call it from other event loops and threads."""
+"""The background I/O thread, and calls to it from other event loops and threads."""
 
 from __future__ import annotations
 

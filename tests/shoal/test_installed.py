@@ -1,6 +1,6 @@
-"""What `pip install` brings runs: from a wheel, a source archive and a git address.
+"""Shoal runs after `pip install` from a wheel, a source archive and a git URL.
 
-Each goes into a new virtual environment, away from the checkout, with the base dependencies only.
+Each installation uses a new virtual environment outside the checkout, with only base dependencies.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Metrics as Prometheus reads them: their text, and those of members and nodes."""
+"""The Prometheus text format, and the metrics of members and nodes."""
 
 from __future__ import annotations
 

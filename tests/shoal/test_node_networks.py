@@ -1,4 +1,4 @@
-"""Connections between nodes when networks fail: silent servers, moved ones, lost histories."""
+"""Connections between nodes when servers are unresponsive, change address or lose history."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Explores races in a node's I/O layer: cancelled calls, broken connections, lost locks.
 
-`detangle` runs the code that ships in virtual time, over a simulated network, in another order of
-tasks each time. A failure prints the shortest schedule that has it, and how to repeat that one.
+`detangle` runs the production code in virtual time over a simulated network, with a different task
+order in each run. A failure prints the shortest failing schedule and how to reproduce it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a client can write can be replicated, read and watched; all else is refused at once."""
+"""Every accepted write can be replicated, read and watched; oversized requests are rejected."""
 
 from __future__ import annotations
 

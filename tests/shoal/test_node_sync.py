@@ -1,4 +1,4 @@
-"""A node without asyncio: the same calls, blocking, on a real server."""
+"""The blocking `Node` API, tested on a real server."""
 
 from __future__ import annotations
 

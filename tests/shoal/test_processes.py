@@ -1,4 +1,4 @@
-"""Members and nodes where real applications have them: after forks, at the exit, on other loops."""
+"""Members and nodes after a fork, at interpreter exit, and on other event loops."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The files for supervisors: systemd takes the unit, and all of them start a server that runs."""
+"""Each supervisor file starts a working server, and systemd accepts the unit file."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Replicas on different versions of Python agree: in answers, digests and snapshots.
+"""Replicas on different Python versions produce the same results, digests and snapshots.
 
-The other interpreters are those in `SHOAL_PYTHONS`, separated by colons, or else those of pyenv.
-One that lacks attrs and msgpack borrows ours, which then run as plain Python: replicas have to
-agree whatever their libraries are made of.
+The other interpreters come from `SHOAL_PYTHONS`, a colon-separated list, or otherwise from pyenv.
+An interpreter without attrs and msgpack uses this environment's copies in pure Python mode.
+Replicas must agree with or without C extensions.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The replicated store as processes that are killed, and the client of earlier releases."""
+"""The replicated store in processes that are killed, and its legacy client."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The parts of the replicated store without processes: its log on disk, its machine, its state."""
+"""In-process tests of the replicated store's log on disk, state machine and state."""
 
 from __future__ import annotations
 

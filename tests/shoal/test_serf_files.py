@@ -1,4 +1,4 @@
-"""The files that an agent keeps."""
+"""The files that a Serf agent stores."""
 
 from __future__ import annotations
 

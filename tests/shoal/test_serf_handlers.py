@@ -1,4 +1,4 @@
-"""Event handlers: what scripts are given and what becomes of what they print."""
+"""Event handlers: the input that scripts receive, and the handling of their output."""
 
 from __future__ import annotations
 

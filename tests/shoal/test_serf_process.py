@@ -1,4 +1,4 @@
-"""The agent as its users meet it: a process, its output, its RPC, its signals, its exit code."""
+"""The Serf agent as a process: its output, RPC, signals and exit code."""
 
 from __future__ import annotations
 

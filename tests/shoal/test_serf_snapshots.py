@@ -1,4 +1,4 @@
-"""The snapshot's file on a real disk."""
+"""The Serf snapshot file on a real disk."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What snapshots cost the server that writes them: bytes, and time that its clients wait."""
+"""The cost of writing snapshots: the bytes written, and the delay for clients."""
 
 from __future__ import annotations
 

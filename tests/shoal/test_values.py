@@ -1,4 +1,4 @@
-"""Single values as people type and copy them."""
+"""Parsing of values that users type or paste, such as durations and keys."""
 
 from __future__ import annotations
 

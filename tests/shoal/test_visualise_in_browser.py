@@ -1,4 +1,4 @@
-"""The pages in a real browser: they play, step and scrub, by mouse, by keyboard and by link."""
+"""Replay pages in a real browser: playing, stepping and seeking by mouse, keyboard and link."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What mypy must say of calls to `shoal`, right and wrong ones; nothing here ever runs.
+"""Correct and incorrect calls to `shoal` for mypy to check. This code never runs.
 
-Each wrong line carries the error that it must be. Where mypy finds none, it complains of the
-unused `type: ignore`, and CI fails.
+Each incorrect line has a `type: ignore` comment with the expected error. If mypy does not find that
+error, it reports the unused comment and CI fails.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Many seeds or many members in virtual time."""
+"""Simulation tests with many seeds or many members, in virtual time."""

@@ -1,6 +1,7 @@
-"""Random Raft runs by the thousand: `python -m tests.simulation.raft_chaos --steps 1000000`.
+"""Runs many randomized Raft simulations: `python -m tests.simulation.raft_chaos --steps 1000000`.
 
-A failing seed prints what was drawn, what was done, and the line that repeats it.
+For a failing seed, the command prints the generated parameters, the actions taken, and the command
+line that reproduces the failure.
 """
 
 from __future__ import annotations

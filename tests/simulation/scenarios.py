@@ -1,7 +1,8 @@
-"""What can happen to a cluster: each scenario is a function of a seed that asserts the outcome.
+"""Cluster scenarios. Each is a function that takes a seed and asserts the outcome.
 
-Every step of every run is checked against the invariants of memberlist.testing. Time bounds are the
-protocol's own at this size (suspicion 4 to 24 seconds with ten members), not tuned ones.
+Every step of every run is checked against the invariants of memberlist.testing. Time bounds follow
+from the protocol's parameters (a suspicion lasts 4 to 24 seconds with ten members), and are not
+tuned to the results.
 """
 
 from __future__ import annotations

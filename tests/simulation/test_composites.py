@@ -1,6 +1,6 @@
-"""The project's combined state machines in `raft.testing.Chaos`, with client calls.
+"""The replicated store and the node core under `raft.testing.Chaos`, with client calls.
 
-Gossip between nodes is what `tests.simulation.test_nodes` has; here each node is alone with it.
+Nodes do not exchange gossip here; `tests.simulation.test_nodes` covers gossip.
 """
 
 from __future__ import annotations

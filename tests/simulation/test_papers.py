@@ -1,4 +1,4 @@
-"""The claims of the SWIM and Lifeguard papers, reduced: small samples, wide bounds.
+"""The results of the SWIM and Lifeguard papers, checked with small samples and wide bounds.
 
 The whole table is `python -m tests.benchmarks.papers`.
 """

@@ -1,4 +1,4 @@
-"""Seeds of chaos against Raft. `--seeds N` runs more, `--seed S` one; the command runs millions."""
+"""Randomized fault injection for Raft. `--seeds N` runs N seeds, and `--seed S` runs one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The figures of the Raft paper and dissertation, reduced: small samples, three standard errors.
+"""The results of the Raft paper and dissertation, checked to within three standard errors.
 
 The whole table is `python -m tests.benchmarks.raft_figures`.
 """

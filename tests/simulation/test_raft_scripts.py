@@ -1,23 +1,23 @@
-"""Transcripts that teach Raft: a command, a line of dashes, and everything that happened.
+"""Transcript tests that illustrate Raft: commands, a line of dashes, and the resulting outputs.
 
-They are documentation that is checked. `--rewrite` regenerates them: commit the difference only if
-you understand what caused it.
+The transcripts also serve as documentation. `--rewrite` regenerates them; commit a difference only
+if you understand its cause.
 
-Every message takes 10 ms and every sync of a disk 1 ms unless a script says otherwise. A line shows
-the time, the server and the output; for a message, the send time, the sender and the receiver. A
-message to a server that is unreachable or down ends in `(lost)`. `persisted` is the one input that
-is shown: what waited for the disk comes right after it. The commands:
+By default every message takes 10 ms and every disk sync takes 1 ms. A line shows the time, the
+server and the output. For a message, it shows the send time, the sender and the receiver. A message
+to a server that is unreachable or down ends in `(lost)`. `persisted` is the only input shown, and
+is followed by the outputs that waited for the sync. The commands are:
 
-    servers N seed=S [latency=(L,H)] [sync=(L,H)] [field=value ...]   found a cluster of N
-    add NAME                                 start one that belongs to no cluster yet
-    run SECONDS [all|exchange|events|quiet]  let time pass; `exchange` leaves out heartbeats
-    elect NAME                               let time pass, quietly, until it leads
-    status [NAME ...], log [NAME ...]        what servers know, what is in their logs
-    propose TEXT ... [at=NAME]               at the leader, or elsewhere
-    change [+NAME] [learner:NAME] [-NAME]    a change of the membership, at the leader
+    servers N seed=S [latency=(L,H)] [sync=(L,H)] [field=value ...]   bootstrap N servers
+    add NAME                                 start a server that belongs to no cluster yet
+    run SECONDS [all|exchange|events|quiet]  advance time; `exchange` omits heartbeats
+    elect NAME                               advance time silently until NAME is the leader
+    status [NAME ...], log [NAME ...]        show the servers' status or log entries
+    propose TEXT ... [at=NAME]               propose entries at the leader, or at NAME
+    change [+NAME] [learner:NAME] [-NAME]    propose a membership change at the leader
     campaign NAME, transfer FROM TO, read NAME [lease], compact NAME
     crash|restart NAME, cut FROM TO, partition NAME ... [| NAME ...], heal
-    sync NAME LEAST MOST                     how long syncs of a disk take
+    sync NAME LEAST MOST                     set the range of a disk's sync duration
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Seeds times scenarios. `--seeds N` runs more of them, `--seed S` one; see also seeds.txt."""
+"""Runs each scenario with several seeds; see `--seeds N`, `--seed S` and seeds.txt."""
 
 import os
 import subprocess

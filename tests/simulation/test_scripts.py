@@ -1,11 +1,11 @@
-"""Transcripts: a command, a line of dashes, and everything that happened.
+"""Transcript tests of memberlist: commands, a line of dashes, and the resulting outputs.
 
-They are documentation that is checked. `--rewrite` regenerates them: commit the difference only if
-you understand what caused it. Addresses are shown as names. The commands:
+The transcripts also serve as documentation. `--rewrite` regenerates them; commit a difference only
+if you understand its cause. Addresses are shown as names. The commands are:
 
     members N seed=S [field=value ...]   start N members that know each other
-    run SECONDS [all|events|quiet]       let time pass; show effects and events, or less
-    view NAME                            whom a member knows, and its health score
+    run SECONDS [all|events|quiet]       advance time; show all outputs, only events, or none
+    view NAME                            show a member's member list and health score
     crash|pause|resume|leave|rejoin NAME, restart NAME, join NAME SEED, meta NAME TEXT
     cut FROM TO, partition NAME ..., heal
 """

@@ -4,10 +4,10 @@
 - Events are ordered by Lamport time. An event is newer than every event that its origin fired or
   received earlier, so sorting by Lamport time preserves per-origin and causal order. Gossip may
   reorder events; replayed events arrive in this order.
-- Clocks never go back, in a life and from a snapshot to the next.
-- Every query ends, in time, and with what was counted.
+- Clocks never decrease, either within a process or across a restart from a snapshot.
+- Every query finishes by its deadline and reports the correct counts.
 
-Every step of every run is held against serfevents.testing.Invariants.
+Every step of every run is checked against serfevents.testing.Invariants.
 """
 
 from __future__ import annotations

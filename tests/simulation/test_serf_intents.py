@@ -1,7 +1,7 @@
 """Members converge on which members are alive, failed or left, despite network faults.
 
-Every step of every run is held against serfevents.testing.Invariants. Sources of single scenarios:
-serf/serf_test.go.
+Every step of every run is checked against serfevents.testing.Invariants. Some scenarios are adapted
+from serf/serf_test.go.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Transcripts: a command, a line of dashes, and everything that happened.
+"""Support for transcript files, which contain commands and their expected output.
 
-A block is lines of comment that start with `#`, commands, a line of dashes, and what the commands
-showed. Blocks are separated by blank lines. What commands mean is the caller's.
+A block consists of comment lines that start with `#`, commands, a line of dashes, and the commands'
+output. Blank lines separate blocks. The caller defines the commands.
 """
 
 import re

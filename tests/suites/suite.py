@@ -1,4 +1,4 @@
-"""What every suite needs: its description, its installation, and the formats of its results."""
+"""Shared support for third-party suites: their description, installation and result formats."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The words in which the tests of vivaldi speak."""
+"""Shared helpers for vivaldi's tests."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""The experiments behind the figures: each a function of profile and seed.
+"""The experiments behind the published results. Each is a function of a profile and a seed.
 
-The measured matrices are other people's data and stay out of this repository; they are read
-from `../shared/data`, seen from its root. Relative error is |estimate - truth| / truth over
-all pairs i < j.
+The measured latency matrices are third-party data and are not in this repository. They are read
+from `../shared/data`, relative to the repository root. Relative error is |estimate - truth| / truth
+over all pairs i < j.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Attacks on a node and on its tables: each was found by trying, none may work again."""
+"""Regression tests for malicious input to a client and its peer tables."""
 
 from __future__ import annotations
 

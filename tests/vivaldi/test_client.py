@@ -1,3 +1,5 @@
+"""`Client`: its initial state, updates and per-peer state."""
+
 from __future__ import annotations
 
 from random import Random

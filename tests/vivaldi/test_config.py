@@ -1,3 +1,5 @@
+"""The configuration profiles and their validation."""
+
 from __future__ import annotations
 
 import re

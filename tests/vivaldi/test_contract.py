@@ -1,7 +1,7 @@
-"""The rules of the contract that apply to a cell: it has neither time nor a queue.
+"""The contract rules that apply to `vivaldi.Client`.
 
-Numbers are those of tests/contract.py, whose battery is about timers and outputs: a cell has
-neither.
+The rule numbers are from tests/contract.py. That module's checks need timers and an output queue,
+and a `Client` has neither.
 """
 
 from __future__ import annotations

@@ -1,3 +1,5 @@
+"""Coordinates: distances, encoding and decoding."""
+
 from __future__ import annotations
 
 import base64

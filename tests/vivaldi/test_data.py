@@ -1,7 +1,7 @@
-"""The promised figures on measured networks; skipped where the data is absent.
+"""Checks the published accuracy on measured networks. Skipped if the data is absent.
 
-One or a few seeds each, to keep it short: `python -m tests.benchmarks.vivaldi_figures` runs
-all of them and prints the table.
+Each test uses only a few seeds. `python -m tests.benchmarks.vivaldi_figures` runs all seeds and
+prints the table.
 """
 
 from __future__ import annotations

@@ -1,3 +1,5 @@
+"""The latency filters."""
+
 from __future__ import annotations
 
 import tracemalloc

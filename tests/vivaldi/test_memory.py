@@ -1,3 +1,5 @@
+"""Saving and restoring a client's state across a restart."""
+
 from __future__ import annotations
 
 import json

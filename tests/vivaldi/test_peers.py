@@ -1,3 +1,5 @@
+"""The peer table: ranking peers and datacenters by distance."""
+
 from __future__ import annotations
 
 from math import inf

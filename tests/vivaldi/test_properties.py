@@ -1,4 +1,4 @@
-"""What holds for every input: properties, and a million odd samples."""
+"""Properties that hold for every input, including a million unusual samples."""
 
 from __future__ import annotations
 

@@ -1,3 +1,5 @@
+"""When a coordinate has changed enough to be published."""
+
 from __future__ import annotations
 
 import pytest

@@ -1,4 +1,4 @@
-"""Serf's rule: what Serf's own code did with the same inputs, to the bit."""
+"""Serf's update rule reproduces results recorded from Serf's code, bit for bit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The default rule: bounded by construction, whatever a peer says."""
+"""The default update rule bounds a node's movement for any input from a peer."""
 
 from __future__ import annotations
 

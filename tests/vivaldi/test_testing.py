@@ -1,3 +1,5 @@
+"""The latency models, simulation and accuracy metrics of `vivaldi.testing`."""
+
 from __future__ import annotations
 
 import gzip

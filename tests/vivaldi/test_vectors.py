@@ -1,3 +1,5 @@
+"""Vector arithmetic, compared with Serf's examples."""
+
 from __future__ import annotations
 
 from random import Random

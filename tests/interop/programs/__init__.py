@@ -1,1 +1,1 @@
-"""Programs that people run with a Consul, each doing its main job with ours."""
+"""Tests that run third-party programs against Shoal's Consul, etcd and ZooKeeper servers."""

@@ -1,4 +1,4 @@
-"""Programs as processes, which end with their test."""
+"""Runs third-party programs as processes that are stopped at the end of the test."""
 
 from __future__ import annotations
 

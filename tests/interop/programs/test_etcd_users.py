@@ -1,4 +1,4 @@
-"""Programs that keep their data in an etcd, with ours."""
+"""Third-party programs that store their data in etcd work with `shoal etcd`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Kubernetes keeps its objects in three etcd servers of ours, the leader of which is killed."""
+"""Kubernetes stores its objects in three `shoal etcd` servers, whose leader is killed."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Nomad registers its jobs' services in our Consul, and renders templates from it.
+"""Nomad registers its jobs' services in `shoal consul`, and renders templates from its data.
 
-With access control each service and each task logs in by a token that Nomad issues.
+With ACLs enabled, each service and task logs in with a token that Nomad issues.
 """
 
 from __future__ import annotations

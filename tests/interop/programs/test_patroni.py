@@ -1,4 +1,4 @@
-"""Patroni elects the leader of PostgreSQL's servers in our Consul, with the rights for that."""
+"""Patroni elects a PostgreSQL primary through `shoal consul`, with ACLs enabled."""
 
 from __future__ import annotations
 

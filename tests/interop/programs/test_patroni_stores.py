@@ -1,4 +1,4 @@
-"""Patroni elects the leader of PostgreSQL's servers in our etcd and in our ZooKeeper."""
+"""Patroni elects a PostgreSQL primary through `shoal etcd` and `shoal zookeeper`."""
 
 from __future__ import annotations
 

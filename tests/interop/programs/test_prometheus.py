@@ -1,4 +1,4 @@
-"""Prometheus finds its targets in our Consul, and our dashboard and alerts find their figures."""
+"""Prometheus discovers targets in `shoal consul`, and the dashboard and alerts find metrics."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""OpenTofu, and Terraform before it, keep their state in our Consul and lock it."""
+"""OpenTofu and Terraform store and lock their state in `shoal consul`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Traefik routes requests to the services of our Consul, with the right to read them."""
+"""Traefik routes requests to services in `shoal consul`, using a token with read permission."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Vault keeps its secrets in our Consul, and outlives the death of the leader.
+"""Vault stores its secrets in `shoal consul`, and survives the loss of the leader.
 
-It has no more rights than its manual asks for.
+Vault's token has only the permissions that Vault's documentation requires.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Vault, opened and ready for secrets, on a storage that a test chooses."""
+"""Starts and unseals Vault with the storage backend that a test chooses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What well-formed rules, policies, roles and tokens are."""
+"""Validation of rules, policies, roles and tokens."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Fields of commands: what they may hold, and that a refusal names the field."""
+"""Validation of command fields, and errors that name the invalid field."""
 
 from __future__ import annotations
 

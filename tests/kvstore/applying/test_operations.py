@@ -1,4 +1,4 @@
-"""What commands on single keys do, rule by rule."""
+"""The semantics of commands on single keys."""
 
 from __future__ import annotations
 

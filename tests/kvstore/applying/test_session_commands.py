@@ -1,4 +1,4 @@
-"""Sessions: what depends on them, and how they end."""
+"""Session commands, and the effect of closing or expiry on a session's keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Transactions: branches chosen before, all or nothing, and what is left in the end."""
+"""Transactions: branch selection, atomicity and the net changes."""
 
 from __future__ import annotations
 

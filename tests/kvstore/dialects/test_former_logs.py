@@ -1,4 +1,4 @@
-"""Logs from an earlier release's dialects give the same state when replayed as documented."""
+"""Logs written by older dialects give the same state when replayed as documented."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Frames: pieces of any size, and damage of any kind."""
+"""Snapshot frames: input in chunks of any size, and detection of corruption."""
 
 from __future__ import annotations
 

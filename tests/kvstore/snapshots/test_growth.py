@@ -1,4 +1,4 @@
-"""A snapshot of the next minor version, which this release has never seen, opens."""
+"""Forward compatibility: a snapshot with additions from a later minor version can be restored."""
 
 from __future__ import annotations
 

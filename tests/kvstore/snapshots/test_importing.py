@@ -1,6 +1,6 @@
-"""Rows that are no state are refused, wherever they come from and whatever is wrong with them.
+"""The importer rejects rows that do not describe a valid state.
 
-Each case changes one thing in the rows of a store that has something in each of its parts.
+Each case makes one change to the rows of a store that has data in every section.
 """
 
 from __future__ import annotations

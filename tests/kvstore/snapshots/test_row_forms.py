@@ -1,4 +1,4 @@
-"""The rows of a snapshot's sections as bytes, and back."""
+"""Encoding and decoding of the rows in each snapshot section."""
 
 from __future__ import annotations
 

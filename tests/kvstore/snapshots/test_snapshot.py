@@ -1,6 +1,6 @@
-"""The stream of a snapshot over rows: its layout, its pieces, its refusals.
+"""The snapshot stream: its layout, chunks and errors.
 
-What the rows of a store are, and that they come back, is shown in test_export.py.
+test_export.py tests the export and restoration of a store's rows.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Deadlines: the next ones first, each as it was set last."""
+"""The deadline queue returns the earliest deadlines first and uses each name's latest setting."""
 
 from __future__ import annotations
 

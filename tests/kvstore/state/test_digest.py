@@ -1,4 +1,4 @@
-"""Digests: equal where states are equal, different where anything differs."""
+"""Digests are equal for equal states and differ for different states."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The prefix index: what changed last below a directory."""
+"""The prefix index, which records the latest change under each directory."""
 
 from __future__ import annotations
 

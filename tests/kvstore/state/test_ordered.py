@@ -1,4 +1,4 @@
-"""Keys in order: what a scan of a sorted list gives, whatever was added and removed before."""
+"""The ordered key set matches a sorted list after any insertions and removals."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Quotas: counted as it changes, all of them above a key."""
+"""Quota usage is updated on every write, for every quota whose prefix covers the key."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sequence counters: names that are never given twice."""
+"""Sequence counters never generate the same name twice."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Linearizability by its definition: every order of every subset. Slow, and plainly right.
+"""A slow reference linearizability checker that tries every order of every subset of operations.
 
-It shares nothing with the checker but the models. Herlihy and Wing 1990: a history is
-linearizable if some order of its operations is legal in sequence and keeps every pair that did
-not overlap; what never returned may be in it or not.
+It shares only the models with the real checker. A history is linearizable if some order of its
+operations is legal sequentially and preserves the order of non-overlapping operations. Operations
+that never returned may be included or omitted (Herlihy and Wing 1990).
 """
 
 from __future__ import annotations

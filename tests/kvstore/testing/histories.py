@@ -1,4 +1,4 @@
-"""Histories for the tests: all small ones, and long ones of a system that is right or wrong."""
+"""Generates all small histories, and long histories of correct or faulty systems."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Services over a store, right and wrong, and clients that use them at once.
+"""Correct and faulty services on top of a store, and concurrent clients that use them.
 
-`record` is a discrete-event simulation: a request travels for a random time, is carried out in
-one step or in several at different moments, and its answer travels back or is lost. What the
-clients saw is the history. The right service takes one step; the wrong ones are the classics.
+`record` is a discrete-event simulation. A request takes a random time to arrive and is executed in
+one or several steps, and its response is delayed or lost. The history is what the clients observed.
+The correct service executes a request in one step; the faulty services have well-known bugs.
 """
 
 from __future__ import annotations

@@ -1,3 +1,5 @@
+"""The EDN parser for Jepsen histories."""
+
 from __future__ import annotations
 
 from contextlib import suppress

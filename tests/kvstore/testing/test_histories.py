@@ -1,3 +1,5 @@
+"""Operations, and the recorder that collects them into a history."""
+
 from __future__ import annotations
 
 import attrs

@@ -1,3 +1,5 @@
+"""Reading histories from Jepsen and Porcupine logs."""
+
 from __future__ import annotations
 
 import gzip

@@ -1,3 +1,5 @@
+"""The linearizability checker's verdicts, compared with the definition."""
+
 from __future__ import annotations
 
 from random import Random

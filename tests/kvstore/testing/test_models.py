@@ -1,3 +1,5 @@
+"""The sequential models that the linearizability checker uses."""
+
 from __future__ import annotations
 
 from typing import Any

@@ -1,6 +1,6 @@
-"""What only its caller sees of the naive model, and rights: of the store alike.
+"""Caller-specific results and permissions, in both the naive model and the store.
 
-What commands do is in tests/kvstore/applying, where each is given to both.
+tests/kvstore/applying tests command semantics against both implementations.
 """
 
 from __future__ import annotations

@@ -1,3 +1,5 @@
+"""The HTML visualisation of a checked history."""
+
 from __future__ import annotations
 
 import re

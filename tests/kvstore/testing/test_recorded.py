@@ -1,4 +1,4 @@
-"""Histories recorded from the store under concurrency, served rightly and wrongly."""
+"""Histories of concurrent clients, recorded from correct and faulty services on the store."""
 
 from __future__ import annotations
 

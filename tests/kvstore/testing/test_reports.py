@@ -1,3 +1,5 @@
+"""The text of linearizability reports."""
+
 from __future__ import annotations
 
 from kvstore.testing import Operation, Read, Registers, Report, Verdict, Write, check

@@ -1,3 +1,5 @@
+"""The resumable search for a linearization."""
+
 from __future__ import annotations
 
 from random import Random

@@ -1,3 +1,5 @@
+"""The Hypothesis strategies that generate store commands."""
+
 from __future__ import annotations
 
 from typing import get_args

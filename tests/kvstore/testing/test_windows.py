@@ -1,3 +1,5 @@
+"""Finding the shortest window of a history that violates linearizability."""
+
 from __future__ import annotations
 
 from random import Random

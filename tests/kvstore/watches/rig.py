@@ -1,4 +1,4 @@
-"""A helper for the watch tests: a store with its hub."""
+"""A helper for the watch tests: a `Store` together with its `Watches`."""
 
 from __future__ import annotations
 

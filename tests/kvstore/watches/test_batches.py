@@ -1,4 +1,4 @@
-"""How events are cut into batches, and what a compaction leaves of them."""
+"""How events are divided into batches, and how compaction affects them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a program does wrong with a hub of watches raises, before anything changed."""
+"""Misuse of `Watches` raises an exception and changes nothing."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""What etcd promises to watchers, kept over random logs.
+"""etcd's watch guarantees hold for random logs.
 
-Ordered, unique, reliable, atomic, resumable and bookmarkable: the guarantees of etcd's document
-"KV API guarantees", as the validators of its robustness tests check them. Histories are compacted
-and cut on the way: then a watch may end as lost, but never with a hole.
+Watches are ordered, unique, reliable, atomic, resumable and bookmarkable, as defined in etcd's "KV
+API guarantees" and checked by etcd's robustness tests. The history is compacted and truncated
+during the tests, so a watch may be reported as lost, but must never skip an event silently.
 """
 
 from __future__ import annotations

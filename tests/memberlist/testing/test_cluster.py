@@ -1,3 +1,5 @@
+"""The simulated cluster: startup, crashes and tracing."""
+
 import math
 import os
 import subprocess

@@ -1,3 +1,5 @@
+"""The simulator's stream connections."""
+
 from typing import Any
 
 import pytest

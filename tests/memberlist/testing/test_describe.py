@@ -1,3 +1,5 @@
+"""One-line descriptions of outputs and packets."""
+
 from typing import Any
 
 import pytest

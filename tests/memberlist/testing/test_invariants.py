@@ -1,3 +1,5 @@
+"""Each invariant of the simulated cluster detects a violation."""
+
 from typing import Any
 
 import pytest

@@ -1,3 +1,5 @@
+"""The simulated network: datagram delivery, faults and paused processes."""
+
 import pytest
 
 from memberlist.outputs import SendDatagram

@@ -1,4 +1,4 @@
-"""Hypothesis chooses the faults of a membership."""
+"""Hypothesis strategies that generate fault scenarios for a memberlist cluster."""
 
 from __future__ import annotations
 

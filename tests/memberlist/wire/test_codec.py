@@ -1,4 +1,4 @@
-"""Messages and their bytes; the vectors of the real library are in interop/test_wire.py."""
+"""Message encoding and decoding. Upstream's test vectors are in interop/test_wire.py."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,4 @@
-"""The msgpack dialect: what is written, what is read, and where a value ends."""
+"""The msgpack dialect: encoding, decoding, and finding the end of a value."""
 
 import msgpack
 import pytest

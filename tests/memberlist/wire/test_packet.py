@@ -1,4 +1,4 @@
-"""The layers of a datagram: in order, each optional, none of them a way to hurt us."""
+"""The optional layers of a datagram: their order, and safe handling of malformed input."""
 
 from collections.abc import Callable
 from zlib import crc32

@@ -1,4 +1,4 @@
-"""The keyring's rules, and what is sealed with it."""
+"""Keyring rules, encryption and decryption."""
 
 import pytest
 from hypothesis import given

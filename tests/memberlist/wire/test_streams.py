@@ -1,4 +1,4 @@
-"""One message in each direction of a stream: layers, limits, and every way of cutting it."""
+"""Stream messages: layers, size limits, and input that is split at every position."""
 
 from collections.abc import Callable
 

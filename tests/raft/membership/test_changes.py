@@ -1,4 +1,4 @@
-"""Changes as values and as payloads of entries."""
+"""Configuration changes as values and as entry payloads."""
 
 from __future__ import annotations
 

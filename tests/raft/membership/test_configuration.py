@@ -1,4 +1,4 @@
-"""Which configuration may follow which, by rule and by brute force."""
+"""Valid configuration transitions, checked against the rules and by brute force."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command: plant bugs, look for them, print who killed each and how fast."""
+"""The command that plants each bug and prints which check detected it, and how quickly."""
 
 from __future__ import annotations
 

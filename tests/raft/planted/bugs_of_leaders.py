@@ -1,4 +1,4 @@
-"""Bugs of changes, reads, leases and transfers."""
+"""Bugs in configuration changes, reads, leases and leadership transfers."""
 
 from __future__ import annotations
 

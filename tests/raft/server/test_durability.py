@@ -1,4 +1,4 @@
-"""What waits for the disk and what does not; group commit; no ABA."""
+"""Which outputs wait for a disk sync; group commit; protection against the ABA problem."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The log: growing, comparing, truncating, compacting; against a plain list of entries."""
+"""The log's append, compare, truncate and compact operations, compared with a plain list."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Groups that are idle fall asleep, and what wakes them."""
+"""Quiescence: when an idle group sleeps, and which inputs wake it."""
 
 from __future__ import annotations
 

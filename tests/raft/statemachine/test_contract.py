@@ -1,4 +1,4 @@
-"""The replicated state machine under the contract's battery."""
+"""The replicated state machine under the contract checks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`pump`, and messages as bytes."""
+"""The `pump` driver, and the exchange of encoded messages."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Each rule of `raft.testing.invariants` detects a server that violates it.
 
-The machines here are no machines: they claim what a test has them claim.
+The servers in these tests are stubs that report whatever state the test sets.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The checks for storages: ours passes them, and each planted fault is found by one of them."""
+"""The storage conformance checks accept `WalStorage` and detect each planted fault."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Hypothesis chooses the faults of a cluster, and finds what is planted in few steps."""
+"""Hypothesis generates cluster faults and finds planted bugs in few steps."""
 
 from __future__ import annotations
 

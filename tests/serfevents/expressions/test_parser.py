@@ -1,4 +1,4 @@
-"""The syntax: what Go accepts, what it refuses, and why. Verdicts are Go 1.19.8's unless told."""
+"""The parser accepts and rejects the same expressions as Go (1.19.8 unless noted)."""
 
 from __future__ import annotations
 

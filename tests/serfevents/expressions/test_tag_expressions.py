@@ -1,4 +1,4 @@
-"""The search: what matches, as Go and RE2 say, at a cost that no expression can raise."""
+"""Matching gives the same results as Go and RE2, at a bounded cost for any expression."""
 
 # ruff: noqa: RUF001 - letters that look alike are the point here
 

@@ -1,4 +1,4 @@
-"""The packed tables against RE2's at every code point, and against Python's where both know it."""
+"""Compares the packed tables with RE2 at every code point, and with Python where it has data."""
 
 # ruff: noqa: RUF001 - letters that look alike are the point here
 

@@ -1,4 +1,4 @@
-"""One line of a snapshot file: Serf's words, and no others."""
+"""Encoding and parsing of one snapshot line, in exactly Serf's syntax."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A snapshot file read in pieces: Serf's files as Serf reads them, torn and damaged ones too."""
+"""Incremental reading of snapshot files, including Serf's files and torn or corrupt files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The steps over a disk that loses what was not synced: no crash loses file and replacement."""
+"""A crash that discards unsynced data never loses both a snapshot file and its replacement."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What arrays claim, compared with what is there."""
+"""Array lengths in msgpack headers are checked against the available bytes."""
 
 import time
 import tracemalloc

@@ -1,4 +1,4 @@
-"""The msgpack dialect: what is written, and what is read."""
+"""Encoding and decoding of the msgpack dialect."""
 
 import msgpack
 import pytest

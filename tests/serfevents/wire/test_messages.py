@@ -1,4 +1,4 @@
-"""Messages: numbers and fields as Serf has them."""
+"""Message type numbers and fields match Serf's."""
 
 from serfevents.records import Recovered
 from serfevents.wire.messages import FLAG_ACK, FLAG_NO_BROADCAST, FilterType, MessageType, QueryFlag

@@ -1,4 +1,4 @@
-"""Push/pull states: what they carry, and what a hostile one may cost."""
+"""Push/pull states: their contents, and the bounded cost of a malicious state."""
 
 import struct
 

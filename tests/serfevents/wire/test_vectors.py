@@ -1,8 +1,8 @@
-"""Every byte that Serf wrote, read and written again.
+"""Decodes and re-encodes bytes recorded from Serf.
 
-`vectors/serf.json` was made by the newest library; interop's `capture.json` holds whole
-conversations of agents of several ages. What is not read as upstream reads it stands in
-`STRICTER`, what is not written as upstream wrote it in `NOT_CANONICAL`, each with its reason.
+`vectors/serf.json` comes from the newest library version. interop's `capture.json` contains
+complete exchanges between agents of several versions. `STRICTER` lists decoding differences from
+upstream, and `NOT_CANONICAL` lists encoding differences, each with a reason.
 """
 
 import base64

@@ -1,8 +1,9 @@
-"""Somebody who wants a lock again and again, as Consul's guide to leader election has it.
+"""A client that acquires a lock repeatedly, following Consul's leader election guide.
 
     python -m tests.shoal.consul.lock_client URL NAME
 
-Prints a line for each change: "has TIME", "gives TIME", by the clock that all processes share.
+The client prints "has TIME" when it acquires the lock and "gives TIME" when it releases the lock.
+Times come from a clock that all processes share.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Every route with every kind of token: whom a Consul answers, whichever one it is."""
+"""Requests every route with every kind of token, on either Shoal's or HashiCorp's Consul."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Agents as processes: to be killed and started again, flooded and measured."""
+"""Runs Consul agents as processes that tests can kill, restart, overload and measure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One replica of the state without servers: calls go in as entries, and answers come out."""
+"""One replica of Consul's state, without servers. Calls are applied as log entries."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""`shoal consul` whose agent SIGUSR1 cuts off from all others, and SIGUSR2 connects again.
+"""Runs `shoal consul` with an agent that SIGUSR1 partitions and SIGUSR2 reconnects.
 
     python -m tests.shoal.consul.severable agent -http-port 8500 ...
 
-HTTP stays reachable, so that clients go on asking a server that hears from nobody. Everything else
-that the event loop carries is lost meanwhile, in both directions, without anybody being told;
-connections that lost something break when the network is back.
+HTTP remains reachable, so clients can still query the isolated server. All other traffic on the
+event loop is silently dropped in both directions. Connections that lost data are broken when the
+partition heals.
 """
 
 from __future__ import annotations

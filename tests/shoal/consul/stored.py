@@ -1,8 +1,8 @@
-"""Data as this release stores it, for later ones to open.
+"""Records this release's stored data, so that tests of later releases can open it.
 
-`python -m tests.shoal.consul.stored NAME` writes `vectors/NAME.tar.gz`: the directory of a
-server that was used in many ways, a snapshot of the same moment, and what the server answered then.
-Add one whenever something new is stored; the old ones stay, and go on to be opened.
+`python -m tests.shoal.consul.stored NAME` writes `vectors/NAME.tar.gz`. The archive contains a
+server's data directory after a varied workload, a snapshot of the same state, and the server's
+responses. Add an archive whenever a new kind of data is stored, and keep the old archives.
 """
 
 from __future__ import annotations

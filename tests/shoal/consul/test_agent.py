@@ -1,4 +1,4 @@
-"""What an agent keeps, reads again and puts right."""
+"""An agent's local state: persistence, reloading and synchronisation with the catalog."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""The same requests to a real Consul and to ours: both have to answer alike.
+"""`shoal consul` and a real Consul return the same responses to the same requests.
 
-The requests are random but seeded. What two versions of Consul tell in other words is left out:
-the texts of refusals, and some fields.
+The requests are random but seeded. The comparison ignores error texts and some fields that differ
+between Consul versions.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Rules of the HTTP interface that no recording shows, as a real Consul was seen to keep them."""
+"""HTTP API behaviour that was observed on a real Consul but is not in any recording."""
 
 from __future__ import annotations
 

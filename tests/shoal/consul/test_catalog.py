@@ -1,4 +1,4 @@
-"""Catalog, health and sessions as rules over the replicated state, without a socket."""
+"""Catalog, health and session operations on the replicated state, without sockets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Checks: what results mean, and each way to look, at servers and programs of the test's own."""
+"""Health checks: status rules, and each check type against test servers and scripts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands print what scripts written for the original read."""
+"""Commands print the output that scripts written for HashiCorp's Consul expect."""
 
 from __future__ import annotations
 

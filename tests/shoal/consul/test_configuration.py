@@ -1,4 +1,4 @@
-"""How an agent is configured: by files, by options, and what is said to mistakes."""
+"""Agent configuration by files and flags, and the errors for invalid settings."""
 
 from __future__ import annotations
 

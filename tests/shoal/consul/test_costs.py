@@ -1,4 +1,4 @@
-"""What a request costs: ten times as many records take ten times as many reads, not a hundred."""
+"""The number of records read grows linearly, not quadratically, with the size of a workload."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two datacenters: requests, events and prepared queries find their way to the other one."""
+"""Requests, events and prepared queries are forwarded between two datacenters."""
 
 from __future__ import annotations
 

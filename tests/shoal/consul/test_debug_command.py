@@ -1,4 +1,4 @@
-"""`shoal consul debug` leaves an archive that helps."""
+"""`shoal consul debug` writes an archive of diagnostic reports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What DNS answers: by rules over plain values, then by a server with its sockets."""
+"""DNS responses, tested first as pure functions and then through a server's sockets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a real Consul 1.10 answered to questions of DNS, asked of ours."""
+"""Replays DNS queries recorded from Consul 1.10 against `shoal consul`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a Consul's port for servers takes: calls of agents, encrypted as the settings say."""
+"""The server port accepts agents' calls, with the encryption that the settings require."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What introductions to Consul have people type, and what they see: the same as of the original.
+"""The commands from Consul tutorials print the same output as with HashiCorp's Consul.
 
-The recorded sessions are typed as they stand, at other ports. What differs from one run to the
-next may differ here: ids, times, ports, indexes, and the order of answers.
+The recorded sessions are replayed verbatim, except for ports. The comparison ignores values that
+vary between runs: IDs, times, ports, indexes and the order of results.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The log of an agent: what others choose, such as names, stays in its line."""
+"""Untrusted text, such as a name, cannot inject lines into an agent's log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The keys of gossip: changed in all pools at once, and still there after a restart."""
+"""Gossip key changes apply to all pools and survive a restart."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What servers take once all are upgraded: large values, by all ways, and rules in capitals."""
+"""Large values and upper-case ACL rules are accepted once all servers are upgraded."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Logins: who shows a token that an auth method trusts gets one of Consul."""
+"""Logins exchange a bearer token that an auth method trusts for a Consul token."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The indexes in memory find what the records say, whatever happens to these."""
+"""The in-memory indexes stay consistent with the records after any change."""
 
 from __future__ import annotations
 

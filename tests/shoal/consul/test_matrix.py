@@ -1,4 +1,4 @@
-"""Every route with every right: ours by the table, and beside the original."""
+"""Every route with every permission, compared with a table and with HashiCorp's Consul."""
 
 from __future__ import annotations
 

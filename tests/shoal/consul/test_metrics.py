@@ -1,4 +1,4 @@
-"""What an agent tells Prometheus, Nomad and `consul debug` of itself."""
+"""The metrics that an agent reports to Prometheus, Nomad and `consul debug`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What HashiCorp's Consul leaves behind is taken over: its snapshots and its agents' files."""
+"""Migration from HashiCorp's Consul: importing its snapshots and its agents' files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Agents of the original, and of Serf, in one pool with ours."""
+"""HashiCorp's Consul agents and Serf agents in one pool with Shoal's agents."""
 
 from __future__ import annotations
 

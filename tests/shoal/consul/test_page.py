@@ -1,4 +1,4 @@
-"""The web page in a real browser: what it shows, what it changes, and that text stays text."""
+"""The web UI in a real browser: its views, its edits and its HTML escaping."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`examples/consul.py` runs a Consul, and leaves its name to the client that has it as well."""
+"""`examples/consul.py` runs an agent and does not shadow the third-party `consul` package."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Settings that promise a protection: each holds, or the agent doesn't start."""
+"""Each security setting is enforced, or the agent refuses to start."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the manual shows is what happens."""
+"""The manual's Consul examples work as shown."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Commands typed at a real cluster of three servers and a client, typed at ours.
+"""Replays commands recorded on a real Consul cluster of three servers and a client.
 
-The recorded ones lie beside the checkout; where they are not, this test is skipped. Numbers, ids
-and addresses may differ, and the order of lines: nodes answer and are listed in any.
+The recordings are stored outside the checkout, and the test is skipped without them. Numbers, IDs
+and addresses may differ. So may the order of lines, because nodes respond in any order.
 """
 
 from __future__ import annotations

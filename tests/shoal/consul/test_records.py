@@ -1,4 +1,4 @@
-"""Who may touch which record: the check is where records are, whatever asks for them."""
+"""ACLs are enforced at the record level, regardless of which request accesses a record."""
 
 from __future__ import annotations
 

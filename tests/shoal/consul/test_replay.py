@@ -1,4 +1,4 @@
-"""What a real Consul 1.10 answered, asked of ours."""
+"""Replays HTTP requests recorded from Consul 1.10 against `shoal consul`."""
 
 from __future__ import annotations
 

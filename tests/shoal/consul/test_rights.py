@@ -1,4 +1,4 @@
-"""What tokens may see and change: never more than their rules say, by whatever way they ask."""
+"""No request lets a token read or change more than its rules permit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rules that Consul refuses are refused, and those that were stored before can still be read."""
+"""ACL rules that Consul rejects are rejected, but remain readable if they are already stored."""
 
 from __future__ import annotations
 

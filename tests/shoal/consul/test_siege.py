@@ -1,4 +1,4 @@
-"""An agent under siege by garbage, floods and slow clients: it stays up, in bounded memory."""
+"""An agent survives garbage input, floods and slow clients, with bounded memory use."""
 
 from __future__ import annotations
 

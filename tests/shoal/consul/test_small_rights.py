@@ -1,4 +1,4 @@
-"""Programs with no more rights than their manuals ask for do all their work."""
+"""Third-party programs work with only the permissions that their documentation requires."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is read from a server that may be behind, and how it says so."""
+"""Stale reads, and the response headers that report staleness."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The replicated state without a log: calls go in as entries, and answers come out."""
+"""The replicated state without Raft. Calls are applied directly as log entries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What earlier releases stored opens, whole: directories of servers, and snapshots."""
+"""Data directories and snapshots from earlier releases are restored completely."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files made of services and keys, and made anew when these change."""
+"""Templates are rendered from services and keys, and rendered again when those change."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Consul for tests: quick to start, and gone afterwards."""
+"""The Consul test server starts quickly and shuts down completely."""
 
 from __future__ import annotations
 

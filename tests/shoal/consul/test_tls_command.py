@@ -1,4 +1,4 @@
-"""`shoal consul tls`: its files are what agents and clients take."""
+"""Agents and clients accept the files that `shoal consul tls` generates."""
 
 from __future__ import annotations
 

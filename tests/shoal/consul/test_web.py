@@ -1,4 +1,4 @@
-"""HTTP itself: what clients may do that mean no harm, or do."""
+"""The HTTP server's handling of unusual and malicious clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The asyncio and the blocking classes have one API, which `help()` and editors show."""
+"""The asyncio and blocking classes have the same API, visible to `help()` and editors."""
 
 import asyncio
 import inspect

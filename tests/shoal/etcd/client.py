@@ -1,4 +1,4 @@
-"""A client made of gRPC's own library and our messages, for what etcd's clients don't show."""
+"""A low-level `grpcio` client, for protocol details that etcd's client libraries hide."""
 
 from __future__ import annotations
 

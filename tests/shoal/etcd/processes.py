@@ -1,4 +1,4 @@
-"""Servers as processes of their own, and `etcdctl`."""
+"""Runs etcd servers as separate processes, and runs `etcdctl` against them."""
 
 from __future__ import annotations
 

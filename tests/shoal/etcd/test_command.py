@@ -1,4 +1,4 @@
-"""`shoal etcd` as a unit of systemd starts and stops it."""
+"""`shoal etcd` starts and stops correctly as a systemd service."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`etcdctl`, as Debian has it, with three servers of ours."""
+"""Debian's `etcdctl` with three `shoal etcd` servers."""
 
 from __future__ import annotations
 

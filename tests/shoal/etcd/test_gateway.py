@@ -1,4 +1,4 @@
-"""JSON and pages over HTTP/1.1, on the port of gRPC."""
+"""The JSON gateway and other HTTP/1.1 endpoints on the gRPC port."""
 
 from __future__ import annotations
 

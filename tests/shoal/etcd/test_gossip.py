@@ -1,4 +1,4 @@
-"""Servers with certificates agree on a key for their gossip, which etcd's flags don't have."""
+"""Servers with certificates negotiate a gossip key, because etcd has no flag for one."""
 
 from __future__ import annotations
 

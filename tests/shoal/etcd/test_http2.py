@@ -1,4 +1,4 @@
-"""The server's end of HTTP/2, fed by PyPI's `h2`, and by bytes that no client sends."""
+"""The HTTP/2 server, tested with PyPI's `h2` client and with malformed frames."""
 
 from __future__ import annotations
 

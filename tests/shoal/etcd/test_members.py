@@ -1,4 +1,4 @@
-"""Servers that operators add, promote and remove, as all servers know them."""
+"""Adding, promoting and removing members, as seen by every server."""
 
 from __future__ import annotations
 

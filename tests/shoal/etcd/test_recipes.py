@@ -1,4 +1,4 @@
-"""The services Lock and Election: one holder at a time."""
+"""The Lock and Election services allow one holder at a time."""
 
 from __future__ import annotations
 

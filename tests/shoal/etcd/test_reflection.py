@@ -1,4 +1,4 @@
-"""What `grpcurl` asks: which services there are, and what their methods take."""
+"""gRPC server reflection, which `grpcurl` uses to list services and describe methods."""
 
 from __future__ import annotations
 

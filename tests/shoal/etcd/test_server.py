@@ -1,4 +1,4 @@
-"""A running server, as gRPC's own library sees it."""
+"""A running server, tested with a `grpcio` client."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Flags, variables and files, as etcd 3.5 has them."""
+"""Flags, environment variables and configuration files are compatible with etcd 3.5."""
 
 from __future__ import annotations
 

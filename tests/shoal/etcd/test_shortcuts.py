@@ -1,4 +1,4 @@
-"""Most requests take shorter ways through the state, which must not show in answers or state."""
+"""Fast paths produce the same responses and state as the general path."""
 
 from __future__ import annotations
 

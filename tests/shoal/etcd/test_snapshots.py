@@ -1,4 +1,4 @@
-"""Snapshots of a real etcd, and ours as a real etcd reads them."""
+"""Shoal reads a real etcd's snapshots, and a real etcd reads Shoal's snapshots."""
 
 from __future__ import annotations
 

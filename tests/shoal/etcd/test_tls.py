@@ -1,4 +1,4 @@
-"""TLS with etcd's flags: a client's certificate says which user it is."""
+"""TLS with etcd's flags, including user authentication by client certificate."""
 
 from __future__ import annotations
 

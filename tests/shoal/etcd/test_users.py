@@ -1,4 +1,4 @@
-"""Users and roles: who may read and change what, wherever it happens."""
+"""Users and roles: read and write permissions are enforced for every kind of request."""
 
 from __future__ import annotations
 

@@ -1,9 +1,11 @@
-"""What a real etcd answered to real programs, said again to our state, and compared field by field.
+"""Replays traffic recorded between real programs and etcd, and compares every response field.
 
-`vectors/` has it as JSON. `calls` are [second, method, request, answer, error]; fields have the
-names of the messages, without defaults; `header` is the revision, an error [code, text]. `watches`
-are [calls before it, request, events], an event [kind, key-value, previous]. Long values are
-`~number:size`, equal for equal ones. A lease that the server ended leaves a gap in the revisions.
+The recordings are JSON files in `vectors/`. Each item of `calls` is [second, method, request,
+response, error]. Fields have their protobuf names, and default values are omitted. `header` is the
+revision, and an error is [code, text]. Each item of `watches` is [number of preceding calls,
+request, events], and an event is [kind, key-value, previous]. A long value is abbreviated as
+`~number:size`, with the same number for equal values. A lease that expired on the server leaves a
+gap in the revisions.
 """
 
 from __future__ import annotations

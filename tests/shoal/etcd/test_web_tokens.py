@@ -1,4 +1,4 @@
-"""Every option of `--auth-token jwt` takes effect or stops the start."""
+"""Every option of `--auth-token jwt` either takes effect or prevents startup."""
 
 from pathlib import Path
 

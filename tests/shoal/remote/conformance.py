@@ -1,4 +1,4 @@
-"""What every backend must do. Each scenario gets a `Rig`, and a key prefix that is its own."""
+"""Conformance scenarios for every backend. Each gets a `Rig` and a separate key prefix."""
 
 import asyncio
 import random

@@ -1,4 +1,4 @@
-"""Each program with its promise, and a mistake that people make in such programs."""
+"""Pairs each sample program with its guarantee and with a typical bug to plant."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How a program that is right becomes wrong, and how either is run with its test."""
+"""Plants a bug in a correct program, and runs either version with its test."""
 
 from __future__ import annotations
 

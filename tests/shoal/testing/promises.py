@@ -1,4 +1,4 @@
-"""What the programs promise, as a test of each states it; none of them knows of a mistake."""
+"""The tests of the sample programs' guarantees. No test depends on a particular planted bug."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Programs get their arguments as they take them on a command line."""
+"""Simulated programs receive command-line arguments and environment variables."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Blocking programs, as `shoal.sync` has them, on simulated hosts."""
+"""Blocking programs that use `shoal.sync` on simulated hosts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each check of a cluster passes what keeps the promise, and says what breaks it."""
+"""Each cluster check accepts correct behaviour and describes any violation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The user's test as the manual has it, of the program as it is."""
+"""The manual's test of the cron example, run on the unmodified program."""
 
 from __future__ import annotations
 

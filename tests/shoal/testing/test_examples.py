@@ -1,4 +1,4 @@
-"""The examples' own tests pass, as somebody has them who copies one."""
+"""The examples' tests pass when a user copies an example."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a failure tells, and that it can be repeated."""
+"""The contents of a failure report, and reproduction of the failure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests are written as their runner has them: with fixtures, parameters, marks, in classes."""
+"""Simulation tests support fixtures, parameters, marks and test classes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each simulated process has a `hash` of its own, which is the same every time."""
+"""Each simulated process has a separate, reproducible `hash` function."""
 
 from __future__ import annotations
 

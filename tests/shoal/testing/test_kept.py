@@ -1,4 +1,4 @@
-"""Each run of a test begins with its fixtures as they were made."""
+"""Fixtures are restored to their initial state before each run of a test."""
 
 from __future__ import annotations
 

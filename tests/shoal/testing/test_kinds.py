@@ -1,4 +1,4 @@
-"""Each kind of fault happens, and is felt by the programs."""
+"""Each kind of fault is injected and affects the programs."""
 
 from __future__ import annotations
 

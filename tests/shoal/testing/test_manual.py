@@ -1,4 +1,4 @@
-"""The tests on the manual's page pass as they stand."""
+"""The tests in the manual pass as written."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each simulated process has the program's modules to itself."""
+"""Each simulated process has a separate copy of the program's modules."""
 
 from __future__ import annotations
 

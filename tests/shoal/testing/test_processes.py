@@ -1,4 +1,4 @@
-"""Seeds are shared among processes, and a failure of any of them is told here."""
+"""Seeds are distributed over worker processes, and the parent reports any worker's failure."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""All programs pass their tests, and fail them with a mistake that people make.
+"""Each sample program passes its test, and fails it when a typical bug is planted.
 
-`python -m tests.shoal.testing.measure` does it with many more seeds.
+`python -m tests.shoal.testing.measure` runs the same tests with many more seeds.
 """
 
 from __future__ import annotations

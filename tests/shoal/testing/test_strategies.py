@@ -1,4 +1,4 @@
-"""Hypothesis finds the calls and the faults that break a program, and few of them."""
+"""Hypothesis finds a short sequence of calls and faults that breaks a faulty program."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The system as simulated programs see it, and what it refuses."""
+"""The operating system features that the simulator provides or rejects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A plugin for pytest: kazoo's own tests, on our server in the place of a JVM.
+"""A pytest plugin that runs kazoo's test suite against `shoal zookeeper` instead of a JVM.
 
 python -m pytest -p tests.shoal.zookeeper.kazoo_harness --pyargs kazoo.tests
 """

@@ -1,4 +1,4 @@
-"""Requests as clients send them, made from the fields of the recorded vectors."""
+"""Builds client request packets from the fields of the recorded vectors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""ClickHouse replicates its tables through servers of ours, whose leader is killed meanwhile."""
+"""ClickHouse replicates its tables through `shoal zookeeper` servers, whose leader is killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal zookeeper import`: it reproduces every node, or it fails and says why."""
+"""`shoal zookeeper import` reproduces every node, or fails with an explanation."""
 
 from __future__ import annotations
 

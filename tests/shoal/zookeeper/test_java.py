@@ -1,6 +1,6 @@
-"""ZooKeeper's own command line, and Curator's recipes: both need Java.
+"""ZooKeeper's command-line client and Curator's recipes, both of which need Java.
 
-Curator's are left out where Debian's `libcurator-recipes-java` and a JDK are not installed:
+The Curator tests are skipped unless Debian's `libcurator-recipes-java` and a JDK are installed.
 
     python -m pytest --all tests/shoal/zookeeper/test_java.py
 """

@@ -1,4 +1,4 @@
-"""Bytes that are no requests cost their sender the connection, and the server nothing."""
+"""A malformed request closes the sender's connection and does not affect the server."""
 
 from __future__ import annotations
 

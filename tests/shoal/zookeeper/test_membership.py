@@ -1,4 +1,4 @@
-"""Ensembles of server processes: who votes, and what happens to sessions when servers fail."""
+"""Ensembles of server processes: voting membership, and sessions during server failures."""
 
 from __future__ import annotations
 

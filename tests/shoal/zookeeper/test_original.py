@@ -1,4 +1,4 @@
-"""What a real ZooKeeper has done: its data goes on here, and kazoo's own tests pass."""
+"""Shoal imports a real ZooKeeper's data, and passes kazoo's test suite."""
 
 from __future__ import annotations
 

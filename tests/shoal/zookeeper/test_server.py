@@ -1,4 +1,4 @@
-"""A ZooKeeper as kazoo's clients see it."""
+"""`shoal zookeeper`, tested with kazoo clients."""
 
 from __future__ import annotations
 

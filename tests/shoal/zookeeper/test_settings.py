@@ -1,4 +1,4 @@
-"""`zoo.cfg` and `myid`, as people and their programs write them."""
+"""Parsing of `zoo.cfg` and `myid`, as written by users and deployment tools."""
 
 from __future__ import annotations
 

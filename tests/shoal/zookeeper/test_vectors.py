@@ -1,10 +1,11 @@
-"""What a real ZooKeeper answered to real programs, said again to our state, and compared.
+"""Replays traffic recorded between real programs and ZooKeeper, and compares the responses.
 
-`vectors/` has it as JSON. `items` are [zxid, second, session, request, fields, error, answer];
-fields are without defaults. Zxids and sessions are counted from 1, a stat is [czxid, mzxid, pzxid,
-version, cversion, dataLength, numChildren, ephemeralOwner]. Long data is `~number:size`, equal for
-equal ones, and `~x` for data that each run makes anew. Access lists and pings were not recorded,
-and nodes with a time to live were off.
+The recordings are JSON files in `vectors/`. Each item of `items` is [zxid, second, session,
+request, fields, error, response], with default field values omitted. Zxids and sessions are
+numbered from 1. A stat is [czxid, mzxid, pzxid, version, cversion, dataLength, numChildren,
+ephemeralOwner]. Long data is abbreviated as `~number:size`, with the same number for equal data.
+`~x` marks data that differs in each run. ACLs and pings were not recorded, and TTL nodes were
+disabled.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Small programs as users write them; all are right.
+"""Small, correct sample programs in the style of user applications.
 
-`cases.py` has what each promises, and a mistake that people make in such programs.
+`cases.py` lists each program's guarantee and a typical bug to plant.
 """

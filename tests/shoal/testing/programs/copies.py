@@ -1,4 +1,4 @@
-"""Programs that keep a copy of what is stored."""
+"""Programs that maintain a local copy of stored data."""
 
 from __future__ import annotations
 

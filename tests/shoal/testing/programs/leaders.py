@@ -1,4 +1,4 @@
-"""Programs of which one leads, or holds a lock."""
+"""Programs that elect a leader or hold a lock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Programs that limit what happens at a time."""
+"""Programs that limit concurrency or rates."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Programs of members, without a store."""
+"""Programs that use membership without a store."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Programs that count, and that give out numbers and names."""
+"""Programs that maintain counters and allocate numbers and names."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What all these programs begin with."""
+"""The node setup that the sample programs share."""
 
 from __future__ import annotations
 
