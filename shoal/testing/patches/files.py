@@ -121,9 +121,28 @@ def _open(file: Any, mode: str = "r", *args: Any, **options: Any) -> Any:
 
 
 def _os_open(path: Any, flags: int, mode: int = 0o777, *, dir_fd: int | None = None) -> Any:
-    if dir_fd is not None:
-        return _OS_OPEN(path, flags, mode, dir_fd=dir_fd)
-    return _opening(path, flags, lambda: _OS_OPEN(path, flags, mode))
+    open_file = partial(_OS_OPEN, path, flags, mode, dir_fd=dir_fd)
+    if dir_fd is not None and (not flags & _WRITING or (path := _under(dir_fd, path)) is None):
+        return open_file()
+    return _opening(path, flags, open_file)
+
+
+def _under(dir_fd: int, path: Any) -> Path | None:
+    """Resolve `path` against a directory descriptor; None if the directory is not on the disk."""
+    folder = _host().disk.folder_of(dir_fd)
+    return None if folder is None else folder / os.fsdecode(path)
+
+
+def _renaming(name: str) -> Change:
+    """Return a patch for `os.<name>` that lets a power cut bring back the replaced file."""
+    original = getattr(os, name)
+
+    def rename(src: Any, dst: Any, *, dst_dir_fd: int | None = None, **options: Any) -> None:
+        if (found := _locate(dst if dst_dir_fd is None else _under(dst_dir_fd, dst))) is not None:
+            _host().disk.track(found, is_durable=True)
+        original(src, dst, dst_dir_fd=dst_dir_fd, **options)
+
+    return replacing(os, name, rename, when=program)
 
 
 def _close(fd: int) -> None:
@@ -254,6 +273,7 @@ _FUNCTIONS: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
 CHANGES: Final = (
     *(replacing(*each, when=program) for each in _FUNCTIONS if hasattr(*each[:2])),
     replacing(os, "chdir", _chdir),
+    *map(_renaming, ("rename", "replace")),
     *map(_reading, ("stat", "lstat", "access")),
     *(_reading(name, listing=True) for name in ("listdir", "scandir")),
 )

@@ -87,6 +87,14 @@ class Disk:
                         self._inherit(found / entry.name)
         return found
 
+    def folder_of(self, descriptor: int) -> Path | None:
+        """Return the directory on this disk that `descriptor` refers to, or None."""
+        with outside():
+            status = os.fstat(descriptor)
+            if not stat.S_ISDIR(status.st_mode):
+                return None
+            return next((it for it in self._folders() if os.path.samestat(it.stat(), status)), None)
+
     def _inherit(self, path: Path) -> None:
         if path in self._seen or path == self.root:
             return
@@ -142,10 +150,8 @@ class Disk:
             status = os.fstat(descriptor)
             if (file := self._files.get(status.st_ino)) is not None:
                 self._sync_file(file, status.st_ino)
-            elif stat.S_ISDIR(status.st_mode):
-                for folder in self._folders():
-                    if os.path.samestat(folder.stat(), status):
-                        self._sync_folder(folder)
+            elif (folder := self.folder_of(descriptor)) is not None:
+                self._sync_folder(folder)
 
     def sync_all(self) -> None:
         """Make all files and directories on this disk durable."""
@@ -202,7 +208,7 @@ class Disk:
         """
         if not self._files:
             return []
-        is_partial, losses = rng.random() < 0.5, []
+        is_partial, losses, survivors = rng.random() < 0.5, [], []
         with outside():
             for folder in self._folders():
                 current = self._tracked(folder)
@@ -216,7 +222,10 @@ class Disk:
                         content = _torn(file, rng) if is_partial else file.durable
                     if loss := _restore(path, content, is_same=file is current.get(name)):
                         losses.append(f"{path.relative_to(self.root)} {loss}")
+                    survivors.append(path)
             self._forget()
+        for path in survivors:  # a later rename or deletion of these files can be lost too
+            self.track(path, is_durable=True)
         return losses
 
     def erase(self) -> None:

@@ -95,6 +95,46 @@ def test_an_atomic_replace_needs_both_syncs(syncs_file, syncs_directory, possibl
 
 
 @pytest.mark.slow
+def test_a_lost_replace_brings_back_a_file_that_the_process_never_opened(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("state").write_text("old")
+
+    def replace():
+        Path("next").write_text("new")
+        sync("next")
+        Path("next").replace("state")
+
+    assert after("power", replace) == {"old", "new"}
+
+
+@pytest.mark.slow
+def test_a_deletion_can_be_lost_after_an_earlier_power_cut():
+    def program():
+        if time.monotonic() < 1.0:
+            Path("state").write_text("old")
+            sync("state")
+        elif time.monotonic() < 5.0:
+            Path("state").unlink()
+        else:
+            print(Path("state").exists())
+        time.sleep(100)
+
+    faults = [Fault(at, "power", "n1", 1) for at in (2, 5)]
+    found = {simulate(program, *faults, seed=seed, seconds=7).printed[0] for seed in range(8)}
+    assert found == {"True", "False"}
+
+
+@pytest.mark.slow
+def test_a_file_opened_through_a_directory_descriptor_loses_unsynced_data():
+    def write():
+        folder = os.open(".", os.O_RDONLY)
+        os.write(os.open("state", os.O_WRONLY | os.O_CREAT, dir_fd=folder), b"written")
+        os.fsync(folder)
+
+    assert "" in after("power", write)
+
+
+@pytest.mark.slow
 def test_a_power_cut_during_fsync_exposes_a_rewrite_in_place():
     async def program():
         if time.monotonic() > 1.0:
