@@ -14,11 +14,13 @@ Source: the lock recipes of ZooKeeper and of etcd's `concurrency` package.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, TypeAlias
 from uuid import uuid4
 
+from kvstore.change import Event
 from kvstore.commands import Check, Delete, Get, Operation, Put, Range, Txn
 from kvstore.entry import Entry
 from kvstore.keys import prefix_end
@@ -252,8 +254,8 @@ class Claim(Ticket):
         """
         store, is_short = self.store, len(ahead) < SHORT_LINE
         if len(ahead) == self._permits > 1:  # the first waiter of a semaphore watches all holders
-            changed = await store.wait_for_change(
-                under(self.prefix), revision, self.recheck, lambda event: event.entry is None
+            changed = await self._wait(
+                under(self.prefix), revision, lambda event: event.entry is None
             )
         elif self._permits == 1 and (log := store.deletion_log(self.prefix, create=is_short)):
             deleted = await log.wait((blocker.key, self.key), revision, self.recheck)
@@ -263,10 +265,9 @@ class Claim(Ticket):
                 return [each for each in ahead if each.key not in deleted.keys], deleted.revision
             changed = None if deleted is None else deleted.revision
         else:  # only a semaphore's waiter uses a write to wake its successor
-            changed = await store.wait_for_change(
+            changed = await self._wait(
                 one_key(blocker.key),
                 revision,
-                self.recheck,
                 lambda event: event.entry is None or self._permits > 1,
             )
         remaining, revision = await self._read_line(stale=changed is not None)
@@ -275,6 +276,34 @@ class Claim(Ticket):
         if remaining is None:
             raise TicketLost
         return remaining, revision
+
+    async def _wait(
+        self, selection: Range, after: int, matches: Callable[[Event], bool] = lambda _: True
+    ) -> int | None:
+        """Return the revision of the next matching change, or None if a recheck is due.
+
+        A recheck is due after `recheck` seconds. While the watch is known to be current, the
+        recheck is postponed, up to `RECHECK_MAX` seconds in total.
+        """
+        loop, store = asyncio.get_running_loop(), self.store
+        if self.recheck >= RECHECK_MAX or not store.has_current_watches:
+            return await store.wait_for_change(selection, after, self.recheck, matches)
+
+        def check_watch() -> None:
+            nonlocal timer
+            if store.has_current_watches:
+                timer = loop.call_later(self.recheck, check_watch)
+            else:
+                limit.reschedule(loop.time())
+
+        timer = loop.call_later(self.recheck, check_watch)
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(None) as limit:
+                    return await store.wait_for_change(selection, after, RECHECK_MAX, matches)
+        finally:
+            timer.cancel()
+        return None
 
     async def _read_line(self, *, stale: bool) -> tuple[Sequence[Entry] | None, int]:
         """Return the earlier tickets, newest first, and the revision at which they were read.
@@ -291,7 +320,10 @@ class Claim(Ticket):
         entry: Entry | None = self.held
         while entry is not None and self._proves_hold(entry):
             with suppress(NoAnswer, OutcomeUnknown):
-                await self.store.wait_for_change(one_key(key), revision, await self._tend(entry))
+                if (due := await self._tend(entry)) is None:
+                    await self._wait(one_key(key), revision)
+                else:
+                    await self.store.wait_for_change(one_key(key), revision, due)
                 found = expect(await self.store.read(Get(key)), GetOk)
                 entry, revision = found.entry, found.revision
 
@@ -307,13 +339,14 @@ class Claim(Ticket):
         assert self.held is not None
         return entry.create_revision == self.held.create_revision
 
-    async def _tend(self, entry: Entry) -> float:
+    async def _tend(self, entry: Entry) -> float | None:
         """Do periodic work on the key that represents the hold, such as renewing its TTL.
 
-        Return the number of seconds after which `monitor` must call this method again.
+        Return the number of seconds after which `monitor` must call this method again, or None if
+        there is no periodic work.
         """
         del entry
-        return self.recheck
+        return None
 
 
 def is_only_key(key: str, prefix: str) -> tuple[Check, Check]:

@@ -96,10 +96,10 @@ class _KeyLock(Claim):
     def _proves_hold(self, entry: Entry) -> bool:
         return entry.lock_session == self._locker
 
-    async def _tend(self, entry: Entry) -> float:
+    async def _tend(self, entry: Entry) -> float | None:
         """Renew the TTL of the locked key, so that the key does not expire during the hold."""
         if entry.ttl is None:
-            return self.recheck
+            return None
         await self.store.write(Touch((self._name,)))
         return min(self.recheck, entry.ttl / 1000 / RENEWALS)
 
@@ -371,21 +371,24 @@ class SharedKeyLock(_KeyLock):
                 self._group.remove_user()  # the group session expires when no holder renews it
 
 
-async def sweep_lock_keys(store: Store) -> None:
-    """Delete the keys that were created only for locking and whose lock holders have died."""
+async def sweep_lock_keys(store: Store) -> bool:
+    """Delete the keys that were created only for locking and whose lock holders have died.
+
+    Return False if such a key may remain, because a client without a ticket has locked the key.
+    """
     markers, _ = await store.select(Range(_CREATED), stale=True)
     if not markers:
-        return
+        return True
     tickets, _ = await store.select(Range(_LINES, keys_only=True), stale=True)
     in_use = {ticket.key.rpartition("/")[0] + "/" for ticket in tickets}
-    for marker in markers:
-        if _LINES + marker.key.removeprefix(_CREATED) in in_use:
-            continue
+    unused = [each for each in markers if _LINES + each.key.removeprefix(_CREATED) not in in_use]
+    for marker in unused:
         name = marker.value.decode()
         entry = expect(await store.read(Get(name), stale=True), GetOk).entry
         if entry is None or not entry.lock_session:
             delete = Txn((Check(name, "flags", "=", LOCK_ONLY),), (Delete(name),))
             await store.write(Txn((Check(name, "lock", "=", ""),), (delete, Delete(marker.key))))
+    return not unused
 
 
 def _only_locks_wrote(entry: Entry) -> bool:

@@ -159,6 +159,11 @@ class Store(ABC):
         del kind
         return f"{name}/"
 
+    @property
+    def has_current_watches(self) -> bool:
+        """Whether watches are known to use a server that is in contact with the leader."""
+        return False
+
     def position(self, revision: int) -> Position:
         """Return the `Position` after `revision`, which the caller has just read from the store."""
         return Position(revision)

@@ -12,6 +12,8 @@ from typing import Any, Final, TypeVar, cast
 import memberlist
 import raft
 import serfevents
+from kvstore.commands import Count
+from kvstore.results import CountOk
 from shoal.coordination.api import CoordinationAPI
 from shoal.coordination.barrier import sweep_barriers
 from shoal.coordination.key_lock import sweep_lock_keys
@@ -44,6 +46,8 @@ _QUICK: Final = frozenset({RequestKind.READ, RequestKind.STALE})
 
 #: Seconds between the leader's sweeps for keys that dead clients have left behind.
 SWEEP_INTERVAL: Final = 2.0
+
+_RECIPE_KEYS: Final = Count("\0shoal/")
 
 _T = TypeVar("_T")
 
@@ -265,14 +269,28 @@ class _NodeStore(ShoalStore):
         """Start the task that deletes the keys that dead clients leave behind."""
         self.spawn(self._sweep())
 
+    @property
+    def has_current_watches(self) -> bool:
+        """Whether watches use the local server, and that server is in contact with a leader."""
+        machine = self._core.machine
+        return machine.store is not None and machine.store.raft.leader is not None
+
     async def _sweep(self) -> None:
+        """On the leader, sweep after each change to the recipes' hidden keys."""
+        swept: int | None = None
         while True:
             await asyncio.sleep(SWEEP_INTERVAL)
             store = self._core.machine.store
-            if store is not None and store.raft.role is raft.Role.LEADER:
+            if store is None or store.raft.role is not raft.Role.LEADER:
+                swept = None
+                continue
+            found = store.replica.store.query(_RECIPE_KEYS)
+            index = found.index if isinstance(found, CountOk) else None
+            if index is None or index != swept:
                 with suppress(ShoalError):
-                    await sweep_lock_keys(self)
+                    is_complete = await sweep_lock_keys(self)
                     await sweep_barriers(self)
+                    swept = index if is_complete else None
 
 
 async def _ask(node: Node, question: bytes, *, kind: RequestKind, within: float = 0.0) -> bytes:

@@ -120,10 +120,13 @@ class PendingWatches:
         # `WAIT`.
         self._replies: dict[int, tuple[Reply, Cursor | None]] = {}
         self._timer: asyncio.TimerHandle | None = None
+        # The revision at which `answer` found nothing ready; None after a request or a timeout.
+        self._idle_at: float | None = None
         self._leaderless: asyncio.TimerHandle | None = None
 
     def wait(self, data: bytes, reply: Reply) -> int:
         """Start a blocking query; return its number, or 0 if it is rejected."""
+        self._idle_at = None
         index, timeout, encoded = decode_wait(data)
         command, _, actor = read_command(encoded)
         try:
@@ -144,6 +147,7 @@ class PendingWatches:
 
     def watch(self, data: bytes, reply: Reply) -> int:
         """Start a watch from a cursor; return its number, or 0 if it is rejected."""
+        self._idle_at = None
         start, end, place, timeout = decode_watch(data)
         if place.revision > self._revision() + 1:
             timeout = min(timeout, AHEAD_TIME)
@@ -176,8 +180,15 @@ class PendingWatches:
             return
         if self._leaderless is None and not self._has_leader():
             self._leaderless = self._loop.call_later(LEADERLESS_TIME, self._redirect)
+        if (revision := self._revision()) != self._idle_at:
+            self._answer_ready(revision)
+
+    def _answer_ready(self, revision: float) -> None:
+        watches = self._watches
         watches.handle_timeout(self._loop.time())
-        for number in watches.ready():
+        ready = watches.ready()
+        self._idle_at = None if ready or revision == inf else revision
+        for number in ready:
             if number not in self._replies:
                 ended = watches.poll(number)
                 assert isinstance(ended, WaitDone)
@@ -206,7 +217,7 @@ class PendingWatches:
         self._timer = None if due is None else self._loop.call_at(due, self._wake)
 
     def _wake(self) -> None:
-        self._timer = None
+        self._timer = self._idle_at = None
         self._schedule()
 
     def _redirect(self) -> None:

@@ -9,13 +9,16 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import wraps
 from itertools import pairwise
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
+import kvstore
 import shoal
 import shoal.testing
 from kvstore import Compact, Put
 from shoal import txn
+from shoal.coordination import claim, key_lock
 from shoal.testing.runner.decorator import play
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -293,6 +296,36 @@ async def test_dead_holders_lock_keys_are_deleted_unless_they_hold_data(node):
 
     assert await all_keys(node) == ["stored", "written"]
     assert [entry.value for entry in await node.list()] == [b"precious", b"result"]
+
+
+@simulated
+async def test_a_dead_holders_lock_key_is_deleted_after_a_client_without_a_ticket_used_it(node):
+    async with client(node) as other:
+        assert await other.lock("job", ttl=2).acquire()
+        session = (await node.get("job")).lock_session
+        await node.execute(kvstore.SessionOpen("legacy", ttl=10_000))
+        await node.transact(
+            kvstore.Unlock("job", session), kvstore.Lock("job", "legacy", b"", key_lock.LOCK_ONLY)
+        )
+        await asyncio.sleep(7)
+        assert (await node.get("job")).lock_session == "legacy"
+    await asyncio.sleep(8)
+
+    assert await all_keys(node) == []
+
+
+@simulated
+async def test_a_waiter_rechecks_after_its_ttl_only_if_its_watch_may_be_stale(node):
+    async with client(node) as other, other.lock("job"):
+        waiter = await started(node.lock("job", ttl=1).acquire())
+        reads = record(node._backend, "read")
+        await asyncio.sleep(claim.RECHECK_MAX + 2)
+        assert sum(type(each) is kvstore.Txn for each in reads) == 1
+
+        with mock.patch.object(type(node._backend), "has_current_watches", new=False):
+            await asyncio.sleep(3.2)
+        assert sum(type(each) is kvstore.Txn for each in reads) == 4
+    assert await waiter
 
 
 @simulated
