@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
+from shoal.testing.patches.state import Running
 from shoal.testing.sim.process import HERE, Part, Process
 
 #: Called with the writer, the text, and whether the text went to standard error.
@@ -149,6 +150,28 @@ class Logs:
         Logs.shared = None
         if logging.root.level != self._level:
             logging.root.setLevel(self._level)
+
+
+def _call_handlers(logger: logging.Logger, record: logging.LogRecord) -> None:
+    """Pass a record to the handlers of the process that logs it.
+
+    Shoal's I/O thread handles packets and timers without a switch to its process.
+    """
+    here = HERE.get()
+    if here is None or here is not here.process.engine:
+        _CALL_HANDLERS(logger, record)
+        return
+    loop = Running.world.loop
+    previous = loop.switch(here.process)
+    try:
+        _CALL_HANDLERS(logger, record)
+    finally:
+        loop.switch(previous)
+
+
+_CALL_HANDLERS: Final = logging.Logger.callHandlers
+
+CHANGES: Final = ((logging.Logger, "callHandlers", _call_handlers),)
 
 
 @contextmanager

@@ -36,6 +36,7 @@ from shoal.testing.patches import (
     native,
     process,
     sockets,
+    stdio,
     threads,
 )
 from shoal.testing.patches.aliases import aliases
@@ -218,6 +219,7 @@ CHANGES: Final[tuple[Change, ...]] = tuple(
         *imports.CHANGES,
         *process.CHANGES,
         *sockets.CHANGES,
+        *stdio.CHANGES,
         *threads.CHANGES,
         (mailbox, "_here", _Mailboxes()),
         *(guard(*each) for each in GUARDED if hasattr(*each[:2])),

@@ -155,6 +155,14 @@ class Loop(BaseSelectorEventLoop):
         """Return the `Part` that owns the running callback; None on any other thread."""
         return self._context.get(HERE) if get_ident() == self._thread else None
 
+    def switch(self, process: Process | None) -> Process | None:
+        """Activate the modules, loggers and directory of `process`; return the previous process."""
+        previous = self._running
+        if process is not previous and process is not None:
+            self._running = process
+            self.enter(process)
+        return previous
+
     def _call_soon(
         self, callback: Callable[..., object], args: Any, context: Context | None
     ) -> asyncio.Handle:
@@ -357,9 +365,13 @@ class Loop(BaseSelectorEventLoop):
                     self.call_at(part.busy_until, self.wake, part, context=detached())
                 part.waiting.append(handle)
                 return
-        if part is not None and part.process is not self._running:
-            self._running = part.process
-            self.enter(part.process)
+        # A switch is expensive, and Shoal's own timers and callbacks do not depend on the process.
+        if (
+            part is not None
+            and part.process is not self._running
+            and (part is not part.process.engine or _is_step(handle))
+        ):
+            self.switch(part.process)
         self._context = context
         try:
             handle._run()  # noqa: SLF001

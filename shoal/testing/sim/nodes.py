@@ -226,7 +226,14 @@ class SimulatedObjects(ObjectService):
     check_interval = 0.0
 
     def _submit(self, name: str, run: Callable[[list[Task]], None], tasks: list[Task]) -> None:  # noqa: ARG002
-        self._loop.call_soon(run, tasks)
+        self._loop.call_soon(self._run_in_process, run, tasks)
+
+    @staticmethod
+    def _run_in_process(run: Callable[[list[Task]], None], tasks: list[Task]) -> None:
+        """Run the application's class with the modules and the directory of its own process."""
+        host = current()
+        host.world.loop.switch(host.process)
+        run(tasks)
 
     def on_defect(self, message: str) -> None:
         """Fail the test."""
@@ -330,14 +337,20 @@ class SimulatedRequests(StoreClient):
         is_running = self._name in world.members or self._name in world.network.clients
         if to is None or not is_running:  # a closing node ends its session late
             raise Unsent("the server is not running")
-        answer: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
+        loop = world.loop
+        answer: asyncio.Future[Answer] = loop.create_future()
         request = world.request(self._name, to, kind, data, lambda found: resolve(answer, found))
+
+        def check_connection() -> None:
+            nonlocal timer
+            if not self._over and request.is_open():
+                timer = loop.call_later(2 * SILENCE, check_connection)
+            elif not answer.done():
+                answer.set_exception(ConnectionError("the connection to the server was lost"))
+
+        timer = loop.call_later(2 * SILENCE, check_connection)
         try:
-            while True:
-                done, _ = await asyncio.wait([answer], timeout=2 * SILENCE)
-                if done:
-                    return answer.result()
-                if self._over or not request.is_open():
-                    raise ConnectionError("the connection to the server was lost")
+            return await answer
         finally:
+            timer.cancel()
             request.forget()

@@ -3,6 +3,7 @@
 import asyncio
 import datetime as dt
 import logging
+import logging.handlers
 import os
 import random
 import signal
@@ -209,3 +210,23 @@ def test_a_lazy_class_attribute_of_a_library_is_not_resolved():
     module.Moves = type("Moves", (), {"gdbm": Lazy(), "__module__": "library"})
 
     assert list(aliases([module], {})) == []
+
+
+@pytest.mark.slow
+def test_a_nodes_log_records_reach_only_the_handlers_of_its_own_process():
+    logs = {}
+
+    async def program(name, others):
+        handler = logging.handlers.BufferingHandler(capacity=1000)
+        logging.basicConfig(level=logging.INFO, handlers=[handler])
+        logs[name] = handler.buffer
+        async with shoal.Node(name, directory=name, join=others, expect=3):
+            await asyncio.sleep(100)
+
+    simulate(program, hosts=3, seconds=5)
+
+    for name, records in logs.items():
+        lines = [record.getMessage() for record in records]
+        assert any("the leader is" in line for line in lines)
+        assert {line.partition(":")[0] for line in lines} == {name}
+    assert len(logs) == 3
