@@ -66,9 +66,9 @@ _INVALID: Final = re.compile(
 )
 
 
-@attrs.define
+@attrs.frozen
 class Node:
-    """One node. Instances are never modified; a frozen class would be slower to construct.
+    """One node.
 
     Attributes:
         data: The node's data, or None for ZooKeeper's null.
