@@ -91,13 +91,13 @@ class Probe:
     nacks_due: float = 0.0
     stream: str = "off"
     failed: bool = False
+    timer: Timer | None = None
 
     def __init__(self, node: Node, sequence: int, sent_at: float, health: int) -> None:
         self.node = node
         self.sequence = sequence
         self.sent_at = sent_at
         self.health = health
-        self.timer: Timer | None = None
 
     def record(self, now: float) -> ProbeRecord:
         """Return a `ProbeRecord` of this probe, with `now` as its end time."""
@@ -182,6 +182,9 @@ class FailureDetector:
         self.set_address(table.own.address)
         self._tick_timer: Timer | None = None
         self._wanted: Callable[[Node], None] | None = None
+        # Every probe needs these three callbacks, so they are bound only once.
+        self._on_tick, self._on_probe_timeout = self._tick, self._ask_helpers
+        self._on_probe_ack = self._probe_answered
 
     # --- life --------------------------------------------------------------------------------
 
@@ -263,7 +266,8 @@ class FailureDetector:
         if waiting is None:
             sent = (self._sequence - self._before_first) & _SEQUENCE_MASK
             return not 0 < (sequence - self._before_first) & _SEQUENCE_MASK <= sent
-        waiting[0](waiting[1], payload, source)
+        handle, argument = waiting
+        handle(argument, payload, source)
         return False
 
     # --- the probe ---------------------------------------------------------------------------
@@ -276,18 +280,18 @@ class FailureDetector:
             return
         now, config, health = core.now, core.config, core.awareness.score
         timeout = config.probe_timeout
-        if config.scale_probe_timeout:
+        if health and config.scale_probe_timeout:
             timeout *= health + 1
         sequence = self._next_sequence()
         probe = Probe(node, sequence, now, health)
         core.stats.probes += 1
-        self._waiting[sequence] = (self._probe_answered, probe)
+        self._waiting[sequence] = (self._on_probe_ack, probe)
         message = encode_ping_from(self._source, sequence, node.name)
         if node.state is ALIVE or not config.buddy_system:
             self._news.send(node.address, message)
         else:
             self._send_with_accusation(node, message)
-        probe.timer = core.timers.arm(now + timeout, self._ask_helpers, probe)
+        probe.timer = core.timers.arm(now + timeout, self._on_probe_timeout, probe)
 
     def _send_with_accusation(self, node: Node, message: bytes) -> None:
         """Ping `node` and attach the suspect message about it (Lifeguard's buddy system).
@@ -318,13 +322,13 @@ class FailureDetector:
         if self._nacks:
             self._nacks.pop(probe.sequence, None)
         interval = core.config.probe_interval
-        if core.config.scale_probe_timeout:
+        if core.awareness.score and core.config.scale_probe_timeout:
             interval = core.awareness.scale(interval)
         at = probe.sent_at + interval
         if at <= core.now:
             # Ticks that the probe overran are skipped, not queued.
             at = core.now + interval - (core.now - probe.sent_at) % interval
-        self._tick_timer = core.timers.move(probe.timer, at, self._tick)
+        self._tick_timer = core.timers.move(probe.timer, at, self._on_tick)
 
     def _ask_helpers(self, probe: Probe) -> None:
         """After the direct ping timed out, send indirect pings and a stream ping."""

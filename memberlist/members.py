@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby, islice
+from math import floor
 from operator import attrgetter
 from random import Random
 from typing import Final
@@ -191,7 +192,7 @@ class MemberTable:
             size = len(rotation)
             if index >= size:
                 index = self._cursor = 0
-            name = rotation.exchange(index, index + int(self._rng.random() * (size - index)))
+            name = rotation.exchange(index, index + floor(self._rng.random() * (size - index)))
             node = self._records[name]
             if node is not None:
                 self._cursor = index + 1

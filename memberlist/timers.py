@@ -6,8 +6,8 @@ in which they were armed, so that the same inputs give the same outputs.
 
 from __future__ import annotations
 
-import heapq
 from collections.abc import Callable
+from heapq import heapify, heappop, heappush, heapreplace
 from typing import Any, TypeAlias
 
 #: An armed timer: the deadline, a counter, the callback (None once cancelled) and its argument.
@@ -31,9 +31,9 @@ class Timers:
 
     def arm(self, at: float, action: Callable[[Any], None], argument: object = None) -> Timer:
         """Schedule `action(argument)` at time `at`; return a handle for `cancel`."""
-        self._count += 1
-        timer: Timer = [at, self._count, action, argument]
-        heapq.heappush(self._heap, timer)
+        self._count = count = self._count + 1
+        timer: Timer = [at, count, action, argument]
+        heappush(self._heap, timer)
         return timer
 
     def cancel(self, timer: Timer | None) -> None:
@@ -44,11 +44,11 @@ class Timers:
         self._cancelled += 1
         heap = self._heap
         while heap and heap[0][2] is None:
-            heapq.heappop(heap)
+            heappop(heap)
             self._cancelled -= 1
         if self._cancelled > 64 + len(heap) // 2:
             self._heap = [entry for entry in heap if entry[2] is not None]
-            heapq.heapify(self._heap)
+            heapify(self._heap)
             self._cancelled = 0
 
     def move(
@@ -59,9 +59,9 @@ class Timers:
         if not heap or heap[0] is not timer or self._cancelled:
             self.cancel(timer)
             return self.arm(at, action, argument)
-        self._count += 1
-        moved: Timer = [at, self._count, action, argument]
-        heapq.heapreplace(heap, moved)
+        self._count = count = self._count + 1
+        moved: Timer = [at, count, action, argument]
+        heapreplace(heap, moved)
         timer[2] = timer[3] = None
         return moved
 
@@ -77,11 +77,11 @@ class Timers:
         fired = False
         while (heap := self._heap) and heap[0][0] <= now:
             fired = True
-            timer = heapq.heappop(heap)
-            action, argument = timer[2], timer[3]
+            timer = heappop(heap)
+            _, _, action, argument = timer
             timer[2] = None
             while self._cancelled and heap and heap[0][2] is None:
-                heapq.heappop(heap)
+                heappop(heap)
                 self._cancelled -= 1
             action(argument)
         return fired

@@ -423,8 +423,9 @@ def encode_ping(sequence: int, node: str, source: Address | None, source_name: s
 
 def encode_ping_from(source: SourceFields, sequence: int, node: str) -> bytes:
     """Encode a ping, given the result of `source_fields` for the prober."""
+    count, fields = source
     number = _PACK_U32(0xCE, sequence) if sequence > U16_MAX else encode_uint(sequence)
-    return _ping_head(node, source[0]) + number + source[1]
+    return _ping_head(node, count) + number + fields
 
 
 @lru_cache(maxsize=MEMO_SIZE)

@@ -177,18 +177,19 @@ class Server:
 
     # --- messages ----------------------------------------------------------------------------
 
-    def receive(self, message: Any, now: Time) -> None:
+    def receive(self, received: Any, now: Time) -> None:
         """Handle a message from a peer, or reject it.
 
         Raises:
-            TypeError: `message` is not a message.
+            TypeError: `received` is not a message.
         """
         core = self.core
-        handler = HANDLERS.get(type(message))
+        handler = HANDLERS.get(type(received))
         if handler is None:
-            check_message(message)
-            core.reject(message, "unknown kind")
+            check_message(received)
+            core.reject(received, "unknown kind")
             return
+        message: Message = received  # With this type, compiled code reads the fields directly.
         if now != core.now:
             core.clock(now)
         term = message.term

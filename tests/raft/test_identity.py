@@ -98,6 +98,30 @@ def test_a_cluster_without_an_id_gets_one_once():
     assert refused.value.refusal is ChangeRefusal.CLUSTER_ID_FIXED
 
 
+def test_every_message_carries_the_cluster_id():
+    servers = bootstrapped(voters("a", "b", "c"), config=Config(trailing_entries=0))
+    leader, messages = servers["a"], []
+
+    def record(message):
+        messages.append(message)
+        return True
+
+    servers["b"].read(servers.now)
+    servers.isolate("c")
+    leader.propose(b"x", servers.now)
+    servers.deliver(record)
+    leader.compact(leader.applied_index, b"state", servers.now)
+    servers.heal()
+    for _ in range(3):
+        servers.advance(leader.config.heartbeat_interval, deliver=False)
+        servers.deliver(record)
+
+    kinds = {type(message).__name__ for message in messages}
+    assert kinds >= {"AppendEntries", "Heartbeat", "InstallSnapshot", "ReadIndex"}
+    assert leader.cluster_id
+    assert {message.cluster_id for message in messages} == {leader.cluster_id}
+
+
 def test_a_peer_that_sends_no_id_is_accepted():
     servers = bootstrapped(NAMED)
 
