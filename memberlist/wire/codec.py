@@ -22,9 +22,10 @@ Source: memberlist `net.go`.
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable
 from functools import lru_cache
-from operator import itemgetter
+from operator import itemgetter, not_
 from struct import Struct
 from typing import Any, Final, TypeAlias
 
@@ -379,11 +380,10 @@ def decode_canonical_node_states(pieces: list[bytes]) -> list[Node | None]:
     cached = known_node_states.get_all(pieces)
     if all(cached):
         return cached
-    missing = [rest for rest, node in zip(pieces, cached, strict=True) if node is None]
-    nodes = read_canonical_entries(missing)
+    nodes = read_canonical_entries(itertools.compress(pieces, map(not_, cached)))
     # The entry and the alive message of a member share one record.
     alive: dict[Any, Any] = {node.wire: node for node in nodes.values() if node.state is ALIVE}
-    if not _gossip.recent.keys().isdisjoint(alive):
+    if not _gossip.recent.keys().isdisjoint(alive.keys()):
         alive = {wire: _gossip.recent.get(wire, node) for wire, node in alive.items()}
         nodes |= {rest: alive[node.wire] for rest, node in nodes.items() if node.state is ALIVE}
     _gossip.put_all(alive)
