@@ -137,8 +137,7 @@ def _member_of(members: Sequence[Any]) -> _Unpack:
     def unpack(value: Any) -> Any:
         if type(value) is not int or not 0 <= value < len(members):
             raise ValueError(
-                "an enumeration field has the wrong type or an unknown value (got "
-                f"{type(value).__name__})"
+                f"an enumeration field must be an integer from 0 to {len(members) - 1}"
             )
         return members[value]
 
