@@ -79,7 +79,7 @@ LEFT_OUT = {
 
 
 def at_least_one(text: str) -> int:
-    """Return a count from the command line."""
+    """Parse a command-line count, which must be at least 1."""
     if (count := int(text)) < 1:
         raise argparse.ArgumentTypeError("a run needs at least one seed")
     return count
@@ -112,7 +112,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Give a test that asks for `seed` one run for each seed of the command line."""
+    """Parametrise each test that uses `seed` with the seeds selected on the command line."""
     if "seed" not in metafunc.fixturenames:
         return
     one = metafunc.config.getoption("--seed")
@@ -141,7 +141,7 @@ def is_default(item: pytest.Item) -> bool:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark tests of real peers as depending on real time."""
+    """Mark tests against upstream programs as depending on real time."""
     if item.get_closest_marker("interop"):
         item.add_marker(pytest.mark.real_time)
 
@@ -153,7 +153,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def pytest_collection_finish() -> None:
-    """Look for garbage again, but never among the tests, which stay to the end."""
+    """Re-enable garbage collection, excluding the collected tests, which live until exit."""
     gc.freeze()
     gc.enable()
 
@@ -161,7 +161,7 @@ def pytest_collection_finish() -> None:
 def pytest_terminal_summary(
     terminalreporter: pytest.TerminalReporter, config: pytest.Config
 ) -> None:
-    """Say what was left out, and how to run it."""
+    """Report which tests were deselected, and how to run them."""
     if is_short(config):
         left_out = ", ".join(LEFT_OUT.values())
         terminalreporter.write_line(f"Left out: {left_out}. Add --all for them.")
@@ -169,7 +169,7 @@ def pytest_terminal_summary(
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Iterator[None]:
-    """Show how to repeat a failed seeded test; where peers are required, refuse to skip them."""
+    """Show how to reproduce a failed seeded test; fail skipped tests if peers are required."""
     report: pytest.TestReport = yield  # type: ignore[assignment] # pytest sends the report
     parameters = getattr(getattr(item, "callspec", None), "params", {})
     if report.failed and "seed" in parameters:

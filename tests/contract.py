@@ -82,7 +82,7 @@ ORIGINS = (0.0, 1_700_000_000.0)
 
 
 class Machine(Protocol):
-    """What every machine has; its inputs, each with `now` last, come on top."""
+    """The methods that every state machine has, in addition to its specific inputs."""
 
     def poll(self) -> object | None:
         """Return the oldest output not yet fetched, or None."""
@@ -91,7 +91,7 @@ class Machine(Protocol):
         """Return when `handle_timeout` is due, or None. Pure."""
 
     def handle_timeout(self, now: float) -> None:
-        """Fire what is due at `now`."""
+        """Fire the timers that are due at `now`."""
 
 
 Make = Callable[[random.Random, float], Machine]
@@ -115,20 +115,21 @@ class Call:
 
 
 def call(method: str, *args: object, now: float = 0.0, **options: object) -> Call:
-    """Return the input `method(*args, now, **options)`, written as it is called."""
+    """Return the `Call` that represents `method(*args, now, **options)`."""
     return Call(method, args, now, options)
 
 
 @attrs.frozen
 class Step:
-    """What one input did, in words: comparable between runs, processes and machines.
+    """The effect of one input, described by strings that can be compared across processes.
 
     Attributes:
-        method: The input, or `start` for the constructor.
-        result: The handle it returned, or the refusal it raised.
-        refused: Whether it raised.
-        outputs: What was polled after it.
-        deadline: `next_timeout()` after it, in seconds after the start of the run.
+
+        method: The input method's name, or `start` for the constructor.
+        result: The handle that the input returned, or the exception that it raised.
+        refused: Whether the input raised an exception.
+        outputs: The outputs that were polled after the input.
+        deadline: `next_timeout()` after the input, in seconds since the start of the run.
     """
 
     method: str
@@ -139,7 +140,7 @@ class Step:
 
 
 class ContractBroken(AssertionError):
-    """A machine broke a rule of the contract; the message begins with its number."""
+    """A state machine violated a contract rule. The message begins with the rule's number."""
 
 
 def require(rule: str, holds: bool, why: str) -> None:
@@ -150,22 +151,23 @@ def require(rule: str, holds: bool, why: str) -> None:
 
 @attrs.frozen(kw_only=True)
 class Battery:
-    """The rules, and what has to be known about one machine to check them.
+    """The contract checks, configured for one state machine.
 
     Attributes:
-        make: Builds a machine from an rng and the time of its start.
-        refusals: What its commands may raise, besides ValueError and TypeError (C14).
-        network: Prefixes of the inputs that carry what peers or drivers did: they never
-            raise (C13).
-        queries: Arguments for the queries that need some, by name. Queries without arguments and
-            properties are found without help.
-        misuse: Calls that are refused at any time, in any state.
-        ending: The command that ends the state machine, immediately or after some timeouts (C17).
-        revives: Commands that are legal after the end and restart the state machine.
-        outputs_max: Most outputs that one input may cause (C15).
-        renders: Whether outputs are built when they are popped, from the state of that moment
-            ("Batching under C2"); late polls may then see fewer.
-        describe: One stable line for an output, handle or query result.
+
+        make: Builds the state machine from an rng and a start time.
+        refusals: The exceptions that commands may raise, besides ValueError and TypeError (C14).
+        network: Name prefixes of the inputs that come from peers or drivers. These inputs must
+            never raise (C13).
+        queries: Query name -> arguments, for queries that need arguments. Properties and queries
+            without arguments are found automatically.
+        misuse: Calls that must be rejected in every state.
+        ending: The command that stops the state machine, immediately or after some timeouts (C17).
+        revives: Commands that restart a stopped state machine.
+        outputs_max: The maximum number of outputs that one input may cause (C15).
+        renders: Whether outputs are built from the current state when they are polled ("Batching
+            under C2"). If so, late polling may yield fewer outputs.
+        describe: Returns a stable one-line description of an output, handle or query result.
     """
 
     make: Make
@@ -180,10 +182,11 @@ class Battery:
     describe: Callable[[object], str] = repr
 
     def check(self, log: Sequence[Call]) -> None:
-        """Hold the machine against every rule, over one log of inputs.
+        """Check the state machine against every rule, using one log of inputs.
 
         Raises:
-            ContractBroken: It broke one.
+
+            ContractBroken: The state machine violated a rule.
         """
         check_shape(self)
         log = in_order(log)
@@ -192,19 +195,19 @@ class Battery:
             rule(self, log, expected)
 
     def trace(self, log: Sequence[Call], *, seed: int = 1) -> list[Step]:
-        """Return what a fresh machine does with `log`, and then with some timeouts."""
+        """Return the trace of a new state machine that receives `log` and then several timeouts."""
         run = Run(self, seed=seed)
         run.replay(log)
         run.fire(ROUNDS)
         return run.steps
 
     def is_network(self, method: str) -> bool:
-        """Return whether an input carries what peers or drivers did."""
+        """Return whether an input comes from peers or drivers."""
         return method.startswith(self.network)
 
 
 class Run:
-    """One machine under observation; what can be seen at any input is checked here."""
+    """Runs one state machine, and checks the rules that apply to every input."""
 
     def __init__(self, battery: Battery, *, seed: int = 1, origin: float = 0.0) -> None:
         self.battery = battery
@@ -219,12 +222,12 @@ class Run:
         self.record("start", "")
 
     def replay(self, log: Iterable[Call]) -> None:
-        """Give each input of `log`, and record what it does."""
+        """Apply each input of `log`, and record its effects."""
         for each in log:
             self.step(each)
 
     def fire(self, rounds: int) -> None:
-        """Let the next `rounds` deadlines come, each on the dot (C6)."""
+        """Fire the next `rounds` timeouts, each exactly at its deadline (C6)."""
         for _ in range(rounds):
             if self.deadline() is None:
                 return
@@ -241,7 +244,7 @@ class Run:
         self.require_progress("C6")
 
     def expire_late(self, now: float) -> None:
-        """Give a timeout at `now`, after its deadline: one round, and no more (C7)."""
+        """Fire a timeout late, at `now`, and require that each timer fires only once (C7)."""
         try:
             self.step(call("handle_timeout", now=now))
         except ContractBroken as broken:
@@ -249,20 +252,20 @@ class Run:
         self.require_progress("C7")
 
     def require_progress(self, rule: str) -> None:
-        """Require that the deadline lies ahead, as it does after each timeout that was due."""
+        """Require that the next deadline is in the future, as it must be after a due timeout."""
         at = self.deadline()
         ahead = at is None or at > self.clock
         require(rule, ahead, f"handle_timeout({self.clock}) leaves next_timeout() at {at}")
 
     def step(self, each: Call) -> Step:
-        """Give one input and record what it did."""
+        """Apply one input and record its effects."""
         result, refused = self.give(each)
         step = self.record(each.method, result, refused=refused)
         require("C14", not (refused and step.outputs), f"{each} was refused and caused {step}")
         return step
 
     def record(self, method: str, result: str, *, refused: bool = False) -> Step:
-        """Poll what an input caused; the poll itself must change nothing (C2)."""
+        """Poll and record an input's outputs. Polling must change nothing else (C2)."""
         before, draws = self.machine.next_timeout(), self.rng.getstate()
         outputs = self.drain(self.battery.outputs_max)
         after = self.machine.next_timeout()
@@ -272,7 +275,7 @@ class Run:
         return self.steps[-1]
 
     def give(self, each: Call) -> tuple[str, bool]:
-        """Give one input; return its handle or refusal, and whether it was refused."""
+        """Apply one input; return its described handle or exception, and whether it raised."""
         self.calls.append(each)
         now = self.origin + each.now
         self.clock = max(self.clock, now - self.origin)  # As rounded as what the machine sees.
@@ -294,7 +297,7 @@ class Run:
         return self.battery.describe(handle), False
 
     def drain(self, limit: int) -> tuple[str, ...]:
-        """Poll until None; more than `limit` outputs are too many (C15)."""
+        """Poll all outputs, and require that there are at most `limit` of them (C15)."""
         outputs: list[str] = []
         while (output := self.poll()) is not None:
             outputs.append(output)
@@ -322,7 +325,7 @@ class Run:
 
 
 def in_order(log: Iterable[Call], *, start: float = 0.0) -> list[Call]:
-    """Return `log` with each older `now` raised to the newest seen before it."""
+    """Return `log` with each `now` raised to at least the latest preceding `now`."""
     log = list(log)
     newest = itertools.accumulate((each.now for each in log), max, initial=start)
     return [
@@ -332,7 +335,7 @@ def in_order(log: Iterable[Call], *, start: float = 0.0) -> list[Call]:
 
 
 def with_old_times(log: Iterable[Call]) -> list[Call]:
-    """Return `log` with every second `now` long gone."""
+    """Return `log` with every second `now` moved back by an hour."""
     return [
         attrs.evolve(each, now=each.now - 3_600.0) if index % 2 else each
         for index, each in enumerate(log)
@@ -403,9 +406,9 @@ def check_polls_only_pop(battery: Battery, log: Sequence[Call], expected: list[S
 
 
 def check_old_times_are_clamped(battery: Battery, log: Sequence[Call], _: list[Step]) -> None:
-    """C4: a smaller `now` than seen before counts as the newest seen.
+    """C4: a `now` that moves backwards is treated as the latest `now` seen.
 
-    The `now` of a refused command (C14) may count as seen or not: no rule says.
+    The contract does not specify whether the `now` of a rejected command (C14) counts as seen.
     """
     run, newest = Run(battery), 0.0
     old = with_old_times(log)
@@ -418,7 +421,7 @@ def check_old_times_are_clamped(battery: Battery, log: Sequence[Call], _: list[S
 
 
 def check_early_is_free(battery: Battery, log: Sequence[Call], expected: list[Step]) -> None:
-    """C5: a timeout before its time changes nothing and draws no randomness."""
+    """C5: an early timeout changes nothing and consumes no randomness."""
     run = Run(battery)
     steps = [run.steps[0]]
     for each in log:
@@ -436,7 +439,7 @@ def check_early_is_free(battery: Battery, log: Sequence[Call], expected: list[St
 
 
 def give_early(run: Run, now: float) -> None:
-    """Give a timeout at `now`, if that is before the deadline, and see that nothing happens."""
+    """If `now` is before the deadline, call `handle_timeout` and require that nothing happens."""
     deadline, draws = run.deadline(), run.rng.getstate()
     now = max(now, run.clock)
     if deadline is None or now >= deadline:
@@ -448,7 +451,7 @@ def give_early(run: Run, now: float) -> None:
 
 
 def check_on_the_dot_progresses(battery: Battery, log: Sequence[Call], _: list[Step]) -> None:
-    """C6: a timeout at its time moves the deadline on, whatever the origin of the clock."""
+    """C6: a timeout exactly at the deadline advances the deadline, for any clock origin."""
     for origin in ORIGINS:
         run = Run(battery, origin=origin)
         for each in log:
@@ -471,7 +474,7 @@ def check_deterministic(battery: Battery, log: Sequence[Call], expected: list[St
 
 
 def check_misuse_is_atomic(battery: Battery, log: Sequence[Call], expected: list[Step]) -> None:
-    """C14: misuse is refused and leaves no trace: not in state, outputs or randomness."""
+    """C14: misuse is rejected and has no effect on state, outputs or randomness."""
     run = Run(battery)
     for each in log:
         for wrong in battery.misuse:
@@ -485,7 +488,7 @@ def check_misuse_is_atomic(battery: Battery, log: Sequence[Call], expected: list
 
 
 def check_refusals_are_atomic(battery: Battery, log: Sequence[Call], expected: list[Step]) -> None:
-    """C14: without the commands that were refused, the same happens."""
+    """C14: removing the rejected commands from the log does not change the trace."""
     run = Run(battery)
     for each, step in zip(log, expected[1:], strict=False):
         if step.refused:
@@ -498,7 +501,7 @@ def check_refusals_are_atomic(battery: Battery, log: Sequence[Call], expected: l
 
 
 def check_over_is_over(battery: Battery, log: Sequence[Call], _: list[Step]) -> None:
-    """C17: after the end no deadline and no effect of inputs; outputs can still be polled."""
+    """C17: a stopped state machine has no deadline and ignores inputs, but can be polled."""
     if battery.ending is None:
         return
     run = Run(battery)
@@ -617,10 +620,11 @@ def digest(trace: Iterable[object]) -> str:
 
 
 def digests_under_hash_seeds(trace: Callable[[], Iterable[object]]) -> dict[str, str]:
-    """Run a function of a module in one process for each hash seed; return the digests.
+    """Run a function in one process per hash seed, and return the digests of its traces.
 
     Args:
-        trace: A function at the top of an importable module, without arguments.
+
+        trace: A module-level function without arguments, in an importable module.
     """
     digests = {}
     for hash_seed in HASH_SEEDS:
@@ -639,6 +643,6 @@ def digests_under_hash_seeds(trace: Callable[[], Iterable[object]]) -> dict[str,
 
 
 def assert_same_under_hash_seeds(trace: Callable[[], Iterable[object]]) -> None:
-    """C8 across processes: no order of a set, `hash` or `id` shows in what happens."""
+    """C8 across processes: the trace does not depend on set order, `hash` or `id`."""
     digests = digests_under_hash_seeds(trace)
     require("C8", len(set(digests.values())) == 1, f"PYTHONHASHSEED shows in the trace: {digests}")

@@ -12,19 +12,20 @@ from tests.contract import Call
 
 
 def at_most(examples: int) -> settings:
-    """Bound the examples of a test whose single one takes long; a profile of fewer still counts."""
+    """Return settings that limit a slow test to `examples`, or to the profile's lower limit."""
     return settings(max_examples=min(examples, settings().max_examples))
 
 
 def logs(
     *inputs: st.SearchStrategy[Call], size_max: int = 30, step_max: float = 5.0
 ) -> st.SearchStrategy[list[Call]]:
-    """Draw logs of inputs at times that mostly go forward.
+    """Draw logs of inputs whose times usually increase.
 
     Args:
+
         inputs: Strategies for single inputs; their `now` is replaced.
-        size_max: Longest log.
-        step_max: Most seconds between two inputs; now and then time goes back (C4).
+        size_max: The maximum length of a log.
+        step_max: The maximum seconds between two inputs. Time occasionally moves backwards (C4).
     """
     steps = st.one_of(st.just(0.0), st.floats(-1.0, step_max))
     entries = st.tuples(st.one_of(*inputs), steps)
@@ -42,7 +43,7 @@ def _timed(entries: Sequence[tuple[Call, float]]) -> list[Call]:
 
 @st.composite
 def mangled(draw: st.DrawFn, samples: Sequence[bytes]) -> bytes:
-    """Draw a good packet of `samples`, or one that was cut, flipped, repeated or joined."""
+    """Draw a valid packet from `samples`, possibly truncated, bit-flipped, repeated or joined."""
     data = draw(st.sampled_from(samples))
     for _ in range(draw(st.integers(0, 3))):
         match draw(st.sampled_from(["cut", "flip", "repeat", "insert", "join"])):
@@ -62,5 +63,5 @@ def mangled(draw: st.DrawFn, samples: Sequence[bytes]) -> bytes:
 
 
 def hostile(samples: Sequence[bytes], *, size_max: int = 64) -> st.SearchStrategy[bytes]:
-    """Draw what a peer may send: good packets, mangled ones, and noise."""
+    """Draw arbitrary peer input: valid packets, corrupted packets and random bytes."""
     return st.one_of(mangled(samples), st.binary(max_size=size_max))

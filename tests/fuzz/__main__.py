@@ -10,7 +10,7 @@ from importlib.util import find_spec
 
 
 def main() -> int:
-    """Run what the command line asks for; return the exit code."""
+    """Run the command; return the exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.fuzz", description="Feed random bytes.")
     parser.add_argument("target", nargs="?", metavar="TARGET")
     parser.add_argument("seconds", nargs="?", type=float, default=30.0, metavar="SECONDS")

@@ -38,12 +38,13 @@ OUTCOMES_MAX = 2_000
 
 @frozen
 class Target:
-    """Something that reads strangers' bytes.
+    """A parser of untrusted bytes.
 
     Attributes:
-        about: What it is, in a line.
+
+        about: A one-line description.
         samples: Returns well-formed inputs.
-        open: Returns a fresh reader. It may raise nothing, whatever it is fed.
+        open: Returns a new feed function, which must not raise for any input.
     """
 
     about: str
@@ -52,14 +53,15 @@ class Target:
 
 
 class Fault(AssertionError):
-    """An input that a target could not take, with how to repeat it."""
+    """An input made a target fail. The message contains the inputs that reproduce the failure."""
 
 
 def run(target: Target, seconds: float, seed: int) -> int:
-    """Feed a target for some time and return how many inputs it took.
+    """Fuzz a target for `seconds`, and return the number of inputs processed.
 
     Raises:
-        Fault: One of them was too much for it.
+
+        Fault: An input raised an exception or exceeded the time or memory limit.
     """
     forget_peak()
     mutator = Mutator(Random(seed), target.samples())
@@ -80,16 +82,17 @@ def run(target: Target, seconds: float, seed: int) -> int:
 
 
 def forget_peak() -> None:
-    """Have Linux count the peak of memory anew: an earlier one would hide what an input takes."""
+    """Reset Linux's peak memory counter, because an earlier peak would hide an input's use."""
     with suppress(OSError):
         Path("/proc/self/clear_refs").write_text("5")
 
 
 def check(target: Target, inputs: Sequence[bytes]) -> None:
-    """Feed a fresh reader some inputs.
+    """Pass `inputs` in order to a new instance of the target.
 
     Raises:
-        Fault: One was too much for it.
+
+        Fault: An input raised an exception or exceeded the time or memory limit.
     """
     feed = target.open()
     for count in range(1, len(inputs) + 1):
@@ -97,16 +100,18 @@ def check(target: Target, inputs: Sequence[bytes]) -> None:
 
 
 def attempt(feed: Feed, fed: Sequence[bytes], target: Target, slowness: float = 1.0) -> str:
-    """Feed the last of some inputs; return its outcome.
+    """Pass the last input in `fed` to the target, and return the outcome.
 
     Args:
-        feed: The reader, which had the others.
-        fed: The inputs.
-        target: What opened the reader.
-        slowness: How many times longer than usual everything may take.
+
+        feed: The feed function, which has already received the earlier inputs.
+        fed: All inputs so far.
+        target: The target that created `feed`.
+        slowness: The factor by which to relax the time limit.
 
     Raises:
-        Fault: It raised, or took too long or too much.
+
+        Fault: The input raised an exception or exceeded the time or memory limit.
     """
     memory = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     begun = time.process_time()
@@ -125,7 +130,7 @@ def attempt(feed: Feed, fed: Sequence[bytes], target: Target, slowness: float = 
 
 
 def repeated(target: Target, fed: Sequence[bytes]) -> float:
-    """Return the processor seconds of the last input at the best of three tries, all anew."""
+    """Replay `fed` on three new instances, and return the last input's minimum CPU seconds."""
     times = []
     for _ in range(3):
         feed = target.open()
@@ -138,5 +143,5 @@ def repeated(target: Target, fed: Sequence[bytes]) -> float:
 
 
 def describe(what: str, fed: Sequence[bytes]) -> str:
-    """Return what went wrong, and the inputs that lead there, the last one being the culprit."""
+    """Format a failure and the inputs that reproduce it. The last input caused the failure."""
     return "\n".join([what.rstrip(), "inputs, as hex:", *(data.hex() for data in fed)])

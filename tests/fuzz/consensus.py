@@ -23,7 +23,7 @@ CONFIG = Config(
 
 @cache
 def messages() -> Sequence[bytes]:
-    """Return what servers send each other while one crashes, one joins and one needs a snapshot."""
+    """Return sample Raft messages from a run with a crash, a new server and a snapshot transfer."""
     sent: dict[bytes, None] = {}
 
     def note(_: str, output: Any) -> None:
@@ -47,7 +47,7 @@ def messages() -> Sequence[bytes]:
 
 
 def server() -> Feed:
-    """Give a server of three the messages that can be decoded, whatever they say."""
+    """Return a feed function that passes any decodable message to one of three servers."""
     cluster = Cluster(seed=2, config=CONFIG, check=False)
     cluster.start(3)
     cluster.elect("n1")
@@ -81,7 +81,7 @@ def server() -> Feed:
 
 @cache
 def bodies() -> Sequence[bytes]:
-    """Return what records of the log on disk say."""
+    """Return sample bodies of write-ahead log records."""
     found: dict[bytes, None] = {}
 
     def note(_: str, output: Any) -> None:
@@ -107,7 +107,7 @@ LOG_ID = bytes(16)
 
 
 def disk() -> Feed:
-    """Recover a log whose second record says anything at all, under a checksum that is right."""
+    """Return a feed function that recovers a log with an arbitrary, checksummed second record."""
     preamble, seed = encode_preamble(LOG_ID, 1), segment_seed(LOG_ID, 1)
     first = encode_record(RecordKind.SEGMENT, bodies()[0], 1, 0, seed + len(preamble))
     begun = preamble + first
@@ -129,7 +129,7 @@ def disk() -> Feed:
 
 
 def sessions() -> Feed:
-    """Apply requests of clients to the table of sessions, and take such a table over."""
+    """Return a feed function that uses its input as a session request and as an exported table."""
     table = Sessions(sessions_max=8, retained_bytes_max=10_000)
     index = 0
 
@@ -151,7 +151,7 @@ def sessions() -> Feed:
 
 @cache
 def requests() -> Sequence[bytes]:
-    """Return requests of clients, and a table of sessions."""
+    """Return sample client requests and an exported session table."""
     table = Sessions()
     wanted: list[Register | Command | Close] = [
         Register(),
@@ -167,7 +167,7 @@ def requests() -> Sequence[bytes]:
 
 
 def batches() -> Sequence[bytes]:
-    """Return messages alone, and many in one frame."""
+    """Return sample messages, individually and batched in one frame."""
     alone = messages()
     joined = encode_batch([("group", decode(each)) for each in alone[:20]])
     return [*alone, joined, bytes(msgpack.packb([]))]

@@ -18,7 +18,7 @@ SLOWNESS = 10.0
 
 
 def run(atheris: Any, name: str, seconds: float, seed: int) -> None:
-    """Run a target; end the process with a code other than 0 if an input was too much for it."""
+    """Fuzz a target; exit with a non-zero code if an input makes the target fail."""
     with atheris.instrument_imports(include=PACKAGES):
         from tests.fuzz.campaign import EPISODE, attempt  # noqa: PLC0415 -- see above
         from tests.fuzz.mutation import SIZE_MAX, Mutator  # noqa: PLC0415

@@ -37,13 +37,13 @@ EXPRESSION_MAX = 1024
 
 
 class Recording(Cluster):
-    """A cluster that keeps what its members send."""
+    """A cluster that records the data that its members send."""
 
     datagrams: list[bytes]
     streams: dict[int, bytes]
 
     def route(self, name: str, output: Any) -> None:
-        """Note what goes over the wire."""
+        """Record datagrams and stream data before routing them."""
         if isinstance(output, SendDatagram):
             self.datagrams.append(output.data)
         elif isinstance(output, SendStream):
@@ -53,7 +53,7 @@ class Recording(Cluster):
 
 
 def agent(birth: Birth, *, key: bytes | None = None) -> SerfAgent:
-    """Return the composite that speaks for a whole agent."""
+    """Return a `SerfAgent` for the simulator."""
     return SerfAgent(
         birth.name,
         birth.address,
@@ -71,7 +71,7 @@ def agent(birth: Birth, *, key: bytes | None = None) -> SerfAgent:
 
 @cache
 def recorded(key: bytes | None = None) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
-    """Return the datagrams and the streams of a short life with everything in it."""
+    """Return sample datagrams and streams from a short simulation."""
     cluster = Recording(
         lambda birth: agent(birth, key=key),
         seed=1,
@@ -92,7 +92,7 @@ def recorded(key: bytes | None = None) -> tuple[tuple[bytes, ...], tuple[bytes, 
 
 
 def drained(machine: Any) -> str:
-    """Fetch all outputs; return their kinds, and why packets were refused."""
+    """Poll all outputs, and return their types and rejection reasons as one string."""
     told = []
     while (output := machine.poll()) is not None:
         told.append(f"{type(output).__name__} {getattr(output, 'reason', '')!s:.40}")
@@ -115,7 +115,7 @@ def one_of_three(key: bytes | None = None) -> SerfAgent:
 
 
 def datagrams(key: bytes | None = None) -> Callable[[], Feed]:
-    """Return what gives an agent packets, one at a time."""
+    """Return a factory of feed functions that pass datagrams to an agent."""
 
     def begin() -> Feed:
         machine = one_of_three(key)
@@ -133,7 +133,7 @@ def datagrams(key: bytes | None = None) -> Callable[[], Feed]:
 
 
 def streams() -> Feed:
-    """Give an agent streams, each from its beginning to its end."""
+    """Return a feed function that passes each input to an agent as a complete stream."""
     machine = one_of_three()
 
     def feed(data: bytes) -> str:
@@ -150,7 +150,7 @@ def streams() -> Feed:
 
 @cache
 def payloads() -> Sequence[bytes]:
-    """Return what two members tell each other: events, queries, replies, intents and states."""
+    """Return sample Serf payloads: events, queries, replies, intents and states."""
     asking, asked = (
         SerfEvents(name, ("10.0.0.1", 7946), rng=Random(name), now=0.0, tags={"r": "w"})
         for name in ("n1", "n2")
@@ -174,7 +174,7 @@ def payloads() -> Sequence[bytes]:
 
 
 def events() -> Feed:
-    """Give the events layer alone what a member may send, as a message and as a state."""
+    """Return a feed function that passes each input to `SerfEvents` as a message and a state."""
     rng = Random(1)
     machine = SerfEvents("n1", ("10.0.0.1", 7946), rng=rng, now=0.0, tags={"role": "w" * 200})
 
@@ -188,7 +188,7 @@ def events() -> Feed:
 
 
 def expressions() -> Feed:
-    """Compile an expression and look for it in a long tag, as a query makes all members do."""
+    """Return a feed function that compiles a tag expression and matches it against a long tag."""
     tag = "web-" + "a" * 500
 
     def feed(data: bytes) -> str:
@@ -202,7 +202,7 @@ def expressions() -> Feed:
 
 
 def snapshots() -> Feed:
-    """Read a file that says what an agent knew."""
+    """Return a feed function that reads a Serf snapshot file."""
 
     def feed(data: bytes) -> str:
         reader = SnapshotReader()
@@ -214,7 +214,7 @@ def snapshots() -> Feed:
 
 
 def rpc() -> Feed:
-    """Talk to an agent's RPC, without its key and with it."""
+    """Return a feed function for an agent's RPC session, with and without authentication."""
 
     def feed(data: bytes) -> str:
         told = []

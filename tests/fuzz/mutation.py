@@ -44,7 +44,7 @@ NESTS = (b"\x91", b"\x81\xa1a", b"\x92\x00", b"\xdc\x00\x01", b"[", b'{"a":', b"
 
 
 class Mutator:
-    """Makes inputs of samples; the same seed and samples make the same inputs."""
+    """Generates inputs by mutating samples. The same seed and samples give the same inputs."""
 
     def __init__(self, rng: Random, samples: Sequence[bytes]) -> None:
         self.rng = rng
@@ -71,7 +71,7 @@ class Mutator:
         return data[:SIZE_MAX]
 
     def _place(self, data: bytes) -> int:
-        """Return a place, often at the beginning, where formats say what follows."""
+        """Return a random offset, biased towards the start of `data`, where headers usually are."""
         return self.rng.randint(0, min(len(data), self.rng.choice((2, 1 << 20, 1 << 20))))
 
     def _flip(self, data: bytes) -> bytes:
@@ -94,7 +94,7 @@ class Mutator:
         return data[:at] + self.rng.randbytes(self.rng.randint(1, 8)) + data[at:]
 
     def _claim(self, data: bytes) -> bytes:
-        """Insert headers that claim too much, or just as much as a decoder still believes."""
+        """Insert headers with lengths that are excessive, or just within a decoder's limits."""
         at, times = self._place(data), self.rng.choice((1, 1, 8, 1_000))
         data += bytes(self.rng.choice((0, 0, 5_000, 60_000)))
         believed = b"\xdc" + min(len(data), self.rng.choice(LIMITS)).to_bytes(2, "big")

@@ -14,7 +14,7 @@ ADDRESS_SPACE = 4 << 30
 
 
 def fuzz(seconds: float, seed: int, name: str) -> bool:
-    """Run one target in this process; return whether it took everything."""
+    """Fuzz one target in this process; return whether it passed."""
     resource.setrlimit(resource.RLIMIT_AS, (ADDRESS_SPACE, ADDRESS_SPACE))
     try:
         count = run(TARGETS[name], seconds, seed)
@@ -26,6 +26,6 @@ def fuzz(seconds: float, seed: int, name: str) -> bool:
 
 
 def fuzz_all(seconds: float, seed: int, jobs: int) -> bool:
-    """Run every target, some side by side; return whether they took everything."""
+    """Fuzz every target, `jobs` at a time; return whether all passed."""
     with ProcessPoolExecutor(jobs, max_tasks_per_child=1) as pool:
         return all(list(pool.map(partial(fuzz, seconds, seed), TARGETS)))

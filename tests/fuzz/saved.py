@@ -39,7 +39,7 @@ AGENT_SAMPLES = (
 
 
 def coordinates() -> Feed:
-    """Return a reader of coordinates as peers send them and as files hold them."""
+    """Return a feed function that decodes coordinates in their wire and file formats."""
 
     def feed(data: bytes) -> str:
         try:
@@ -64,7 +64,7 @@ def coordinates() -> Feed:
 
 
 def refusing(read: Callable[[bytes], object], refusal: type[Exception]) -> Callable[[], Feed]:
-    """Return what opens a reader that answers with a result or its documented refusal."""
+    """Return a factory of feed functions that call `read` and tolerate the exception `refusal`."""
 
     def feed(data: bytes) -> str:
         try:

@@ -56,7 +56,7 @@ def commands() -> Sequence[bytes]:
 
 
 def store() -> Feed:
-    """Have a store answer and apply what bytes say, and encode what it answers."""
+    """Return a feed function that decodes a command, applies it and encodes the result."""
     kept = Store()
     for number in range(20):
         kept.apply(Put(f"key/{number}", b"value"))
@@ -79,7 +79,7 @@ def store() -> Feed:
 
 
 def resealed(data: bytes) -> bytes:
-    """Return a snapshot whose checksums are right, whatever its frames say."""
+    """Return `data` as a snapshot with correct checksums, regardless of its frames' contents."""
     writer = FrameWriter()
     pieces, at = [writer.begin()], 8
     while at < len(data) and data[at] != FOOTER:
@@ -90,7 +90,7 @@ def resealed(data: bytes) -> bytes:
 
 
 def snapshots() -> Feed:
-    """Restore a store from a file, as it is and with checksums that are right."""
+    """Return a feed function that restores a snapshot, with and without repaired checksums."""
 
     def feed(data: bytes) -> str:
         told = []
@@ -109,7 +109,7 @@ def snapshots() -> Feed:
 
 @cache
 def stored() -> Sequence[bytes]:
-    """Return snapshots of small stores that have a bit of everything."""
+    """Return snapshots of small stores with varied contents."""
     found = []
     for part in range(8):
         kept = Store()
@@ -122,7 +122,7 @@ def stored() -> Sequence[bytes]:
 
 
 def replica() -> Feed:
-    """Apply entries of the log, and answer reads, whatever they hold."""
+    """Return a feed function that passes each input to a replica as a log entry and a read."""
     one = Replica()
     one.apply(1, request_entry(encode_request(Register()), 0))
     index = 1
@@ -142,14 +142,14 @@ def replica() -> Feed:
 
 
 def entries() -> Sequence[bytes]:
-    """Return entries as clients and leaders cause them."""
+    """Return sample log entries from clients and leaders."""
     upkeep = upkeep_entry(Put("a", b"b"), 5)
     requests = [encode_request(Command(1, 1, 1, each)) for each in commands()]
     return [upkeep, *commands(), *(request_entry(each, 1000) for each in requests)]
 
 
 def composite() -> Feed:
-    """Send a whole server requests and reads, as any client can."""
+    """Return a feed function that sends client requests and reads to a `ReplicatedStore`."""
     machine = ReplicatedStore("n1", Config(), rng=Random(1), now=0.0)
     machine.bootstrap(Configuration(voters=("n1",)), 0.0)
     now = 0.0
@@ -179,7 +179,7 @@ def composite() -> Feed:
 
 
 def asked() -> Sequence[bytes]:
-    """Return requests as clients send them."""
+    """Return sample client requests."""
     return [encode_request(Register()), *entries()[1:]]
 
 
@@ -193,7 +193,7 @@ WIRE_SAMPLES = (
 
 
 def connection() -> Feed:
-    """Read frames and what is in them, as either side of a connection does."""
+    """Return a feed function that decodes frames, handshakes, requests and replies."""
     readers: tuple[Callable[[bytes], object], ...] = (
         decode_hello,
         decode_request,
@@ -221,7 +221,7 @@ RULES_SAMPLES = (
 
 
 def rules() -> Feed:
-    """Read access rules."""
+    """Return a feed function that parses ACL rules."""
 
     def feed(data: bytes) -> str:
         try:

@@ -41,7 +41,7 @@ def requests() -> Sequence[bytes]:
 
 
 def server() -> Feed:
-    """Have a session ask for what bytes say."""
+    """Return a feed function that executes each input as a request of one session."""
     replica = ZookeeperReplica()
     replica.run(encode_request(CONFIGURE, b"")[1:], 0)
     _, (session, _) = msgpack.unpackb(replica.run(encode_request(OPEN, 10**9, b"")[1:], 0))

@@ -39,9 +39,9 @@ SERF = shutil.which("serf")
 
 
 def until(condition: Callable[[], object], within: float = PATIENCE) -> float:
-    """Wait until a condition is truthy; return how long it took.
+    """Wait until `condition()` is truthy; return the elapsed seconds.
 
-    A condition may fail with an assertion of its own, which is then what the failure shows.
+    If the condition still raises `AssertionError` at the timeout, that error is reported.
     """
     start = time.monotonic()
     while True:
@@ -68,7 +68,7 @@ def tags(**values: str) -> bytes:
 
 
 def leave_intent(name: str, ltime: int) -> bytes:
-    """Encode Serf's leave intent, without which it takes a leave for a failure."""
+    """Encode Serf's leave intent, without which Serf treats a leave as a failure."""
     intent = {"LTime": ltime, "Node": name, "Prune": False}
     packed: bytes = msgpack.packb(intent, use_bin_type=False)
     return b"\x00" + packed
@@ -78,15 +78,16 @@ class Started:
     """A process that runs until it is killed.
 
     Attributes:
-        process: It.
-        log: The file that has what it prints, if `begin` started it.
+
+        process: The subprocess.
+        log: The file that receives the process's output, if `begin` started the process.
     """
 
     process: subprocess.Popen[bytes]
     log: Path
 
     def begin(self, command: Sequence[str], log: Path, *, stays: bool = True) -> None:
-        """Start a command; wait until it can be asked, unless it need not stay so long."""
+        """Start a command. If `stays` is true, wait until the process responds."""
         self.log = log
         with log.open("wb") as output:
             self.process = subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT)
@@ -102,23 +103,23 @@ class Started:
         return self.answers()
 
     def answers(self) -> bool:
-        """Return whether it can be asked already."""
+        """Return whether the process responds to requests."""
         raise NotImplementedError
 
     def written(self) -> str:
-        """Return what it has printed so far."""
+        """Return the process's output so far."""
         return self.log.read_text(errors="replace")
 
     def pause(self) -> None:
-        """Stop the process as a debugger or a sleeping laptop does."""
+        """Pause the process."""
         self.process.send_signal(signal.SIGSTOP)
 
     def resume(self) -> None:
-        """Let it go on."""
+        """Resume the process."""
         self.process.send_signal(signal.SIGCONT)
 
     def kill(self) -> None:
-        """End it without a word to anybody."""
+        """Kill the process without a graceful leave."""
         self.process.kill()
         self.process.wait()
 
@@ -127,15 +128,16 @@ class Agent(Started):
     """One `serf agent` process.
 
     Args:
-        name: Of the node.
-        directory: For its configuration and log.
+
+        name: The node name.
+        directory: The directory for the agent's configuration and log.
         key: AES key of 16 or 32 bytes, or None for plaintext.
-        keyring: Whether it has a keyring file, so that keys can be changed.
-        compression: Whether it compresses.
-        host: Where it listens.
-        address: Where exactly, to come back there; a free port of `host` if None.
-        stays: Whether it is waited for until it can be asked; one that need not stay may be gone.
-        options: More flags.
+        keyring: Whether the agent has a keyring file, so that keys can be changed.
+        compression: Whether the agent compresses messages.
+        host: The host to listen on.
+        address: The exact address, for a restart; a free port of `host` if None.
+        stays: Whether to wait until the agent responds. Pass False if the agent may exit early.
+        options: Additional flags.
     """
 
     #: What is started, before its flags.
@@ -171,7 +173,7 @@ class Agent(Started):
         self.begin(command, directory / f"{name}.log", stays=stays)
 
     def answers(self) -> bool:
-        """Return whether `serf` can ask it already."""
+        """Return whether the agent responds to the `serf` command."""
         return self.cli("info").returncode == 0
 
     def cli(self, command: str, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -196,7 +198,7 @@ class Agent(Started):
         return {key: value for key, _, value in lines}[field]
 
     def keys(self) -> list[bytes]:
-        """Return its keys, the primary first, as it keeps them in its file."""
+        """Return the keys in the agent's keyring file, with the primary key first."""
         return [base64.b64decode(key) for key in json.loads(self.ring.read_text())]
 
     def join(self, address: Address) -> bool:
@@ -205,7 +207,7 @@ class Agent(Started):
 
 
 def config(**changes: Any) -> Config:
-    """Return the local profile as a guest of Serf's.
+    """Return the local profile, adjusted for joining a Serf pool.
 
     The retransmit multiplier is 4 because 2 can miss one of three nodes until the next push/pull.
     """
@@ -213,7 +215,7 @@ def config(**changes: Any) -> Config:
 
 
 class Member:
-    """A member of ours in this process, with what tests ask of it."""
+    """A Shoal member in this process, with helper methods for tests."""
 
     def __init__(
         self,
@@ -243,33 +245,33 @@ class Member:
         self.events = self.running.events
 
     def call(self, method: Callable[[Memberlist, float], Any]) -> Any:
-        """Give it one input."""
+        """Pass one input to the member's state machine."""
         return self.running.call(method)
 
     def ask(self, question: Callable[[Memberlist], Any]) -> Any:
-        """Put a query."""
+        """Return the result of calling `question` with the member's state machine."""
         return self.running.ask(question)
 
     def join(self, *addresses: Address) -> None:
-        """Join and wait until it is finished well."""
+        """Join through the given addresses, and assert that all of them were contacted."""
         join = self.call(lambda machine, now: machine.join(addresses, now))
         until(lambda: [e for e in self.of("JoinFinished") if e.join == join])
         finished = next(e for e in self.of("JoinFinished") if e.join == join)
         assert finished.contacted == len(addresses), finished
 
     def state(self, name: str) -> str:
-        """Return the state of a member in our table: alive, suspect, dead, left, or unknown."""
+        """Return a member's locally known state: alive, suspect, dead, left or unknown."""
         node = self.ask(lambda machine: machine.member(name))
         return "unknown" if node is None else str(node.state.name.lower())
 
     def view(self, name: str) -> Node:
-        """Return our record of a member that must be known."""
+        """Return the local record of a member, which must be known."""
         node = self.ask(lambda machine: machine.member(name))
         assert isinstance(node, Node), f"{name} is unknown"
         return node
 
     def await_answers(self) -> None:
-        """Wait until two more of its probes were answered, and all is well."""
+        """Wait until more than two further probes have succeeded and the health score is 0."""
 
         def answered() -> int:
             return int(self.ask(lambda m: m.stats.probes - m.stats.probes_failed))
@@ -283,20 +285,20 @@ class Member:
         return int(self.ask(lambda machine: machine.health))
 
     def incarnation(self) -> int:
-        """Return its present incarnation."""
+        """Return the member's current incarnation."""
         return int(self.ask(lambda machine: machine.incarnation))
 
     def of(self, kind: str, since: int = 0) -> list[Any]:
-        """Return the events of one kind so far, without the first `since` of all kinds."""
+        """Return the events of one kind, skipping the first `since` events of any kind."""
         return [event for event in self.events[since:] if type(event).__name__ == kind]
 
     def kill(self) -> None:
-        """End it without a word to anybody."""
+        """Stop the member without a graceful leave."""
         self.running.close()
 
 
 class Process(Started):
-    """A member of ours in a process of its own (member.py), to be stopped and killed."""
+    """A Shoal member in a separate process (member.py), which tests can pause and kill."""
 
     def __init__(self, name: str, seed: Address, key: bytes | None = None) -> None:
         self.name = name
@@ -307,13 +309,13 @@ class Process(Started):
 
 
 def send(data: bytes, to: Address) -> None:
-    """Send one packet from nowhere in particular."""
+    """Send one datagram from a temporary socket."""
     with socket.socket(type=socket.SOCK_DGRAM) as sender:
         sender.sendto(data, to)
 
 
 def packet(kind: int, **fields: Any) -> bytes:
-    """Encode one memberlist message in the dialect of the wire: sorted, old raw strings."""
+    """Encode a memberlist message in its msgpack dialect: sorted keys and old-style raw strings."""
     packed: bytes = msgpack.packb(dict(sorted(fields.items())), use_bin_type=False)
     return bytes([kind]) + packed
 

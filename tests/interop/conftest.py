@@ -22,7 +22,7 @@ T = TypeVar("T", bound=Started | Member)
 
 
 def required(peer: str | None, name: str, package: str) -> str:
-    """Require a peer: skip with a reason, or fail where `SHOAL_REQUIRE_PEERS=1` says so."""
+    """Return `peer`. If it is missing, skip the test, or fail if `SHOAL_REQUIRE_PEERS=1`."""
     if peer is not None:
         return peer
     reason = f"the peer `{name}` is not installed (Debian: apt-get install {package})"
@@ -39,7 +39,7 @@ def serf() -> str:
 
 @pytest.fixture(scope="module")
 def etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Etcd]:
-    """Start one etcd for a module of tests, each of which takes keys of its own."""
+    """Start one etcd per test module. Each test must use separate keys."""
     required(ETCD, "etcd", "etcd-server")
     server = Etcd(tmp_path_factory.mktemp("etcd"))
     yield server
@@ -48,7 +48,7 @@ def etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Etcd]:
 
 @pytest.fixture(scope="module")
 def zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ZooKeeper]:
-    """Start one ZooKeeper for a module of tests, each of which takes a root of its own."""
+    """Start one ZooKeeper per test module. Each test must use a separate root node."""
     required(JAVA, "zookeeper", "zookeeper")
     server = ZooKeeper(tmp_path_factory.mktemp("zookeeper"))
     yield server
@@ -56,7 +56,7 @@ def zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ZooKeeper]:
 
 
 def killed_after(make: Callable[P, T]) -> Iterator[Callable[P, T]]:
-    """Yield what starts things as `make` does, and kill them all in the end."""
+    """Yield a wrapper of `make`, and kill everything that the wrapper created on teardown."""
     started: list[T] = []
 
     def start(*args: P.args, **options: P.kwargs) -> T:
@@ -78,7 +78,7 @@ def agent(serf: str, tmp_path: Path) -> Iterator[StartAgent]:
 
 @pytest.fixture
 def member() -> Iterator[StartMember]:
-    """Start members of ours in this process: `member("us", key=..., protocol_version=1)`."""
+    """Start Shoal members in this process: `member("us", key=..., protocol_version=1)`."""
 
     def make(
         name: str,
@@ -95,13 +95,13 @@ def member() -> Iterator[StartMember]:
 
 @pytest.fixture
 def process() -> Iterator[StartProcess]:
-    """Start members of ours as processes: `process("us", seed)`."""
+    """Start Shoal members as processes: `process("us", seed)`."""
     yield from killed_after(Process)
 
 
 @pytest.fixture
 def bare(serf: str, tmp_path: Path) -> Iterator[Pool]:
-    """Nobody, yet, and no encryption unless a test asks for it."""
+    """An empty pool, unencrypted by default."""
     pool = Pool(tmp_path)
     yield pool
     pool.close()
@@ -109,6 +109,6 @@ def bare(serf: str, tmp_path: Path) -> Iterator[Pool]:
 
 @pytest.fixture(params=ENCRYPTION)
 def empty(request: pytest.FixtureRequest, bare: Pool) -> Pool:
-    """Nobody, yet, plain and encrypted."""
+    """An empty pool, parametrised to run with and without encryption."""
     bare.settings = dict(ENCRYPTION[request.param])
     return bare

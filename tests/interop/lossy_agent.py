@@ -17,7 +17,7 @@ from shoal.serf import process, service
 
 
 def lossy(loss: float) -> type[Driver[Any]]:
-    """Return a driver that loses this share of the packets, each way half of it."""
+    """Return a driver class whose combined sending and receiving loss rate is `loss`."""
     rng = Random(1)
     each_way = 1.0 - (1.0 - loss) ** 0.5
 

@@ -12,7 +12,7 @@ from tests.interop.agents import config
 
 
 async def main(name: str, seed: Address, key: bytes | None) -> None:
-    """Join the seed and live until killed."""
+    """Join the seed and run until killed."""
 
     def make(address: Address, now: float) -> Memberlist:
         keyring = None if key is None else Keyring([key])

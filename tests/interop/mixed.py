@@ -48,7 +48,7 @@ def lines(file: Path) -> list[str]:
 
 
 def output(answer: subprocess.CompletedProcess[str]) -> str:
-    """Return what a command printed, which must have worked."""
+    """Assert that a command succeeded, and return its standard output."""
     assert answer.returncode == 0, answer.stdout + answer.stderr
     return answer.stdout
 

@@ -39,7 +39,7 @@ class Pool:
     def start(
         self, name: str, *options: str, kind: type[Agent] | None = None, **more: Any
     ) -> Agent:
-        """Start an agent; it is of ours if its name says so."""
+        """Start an agent. By default, a name that begins with "us" selects Shoal's agent."""
         kind = kind or (OurAgent if name.startswith("us") else Agent)
         # The local profile sends each piece of news so seldom that members miss some.
         agent = kind(name, self.directory, "-profile=lan", *options, **(self.settings | more))
@@ -69,18 +69,18 @@ class Pool:
             until(partial(self.seen_by, name, expected))
 
     def seen_by(self, observer: str, expected: dict[str, str]) -> bool:
-        """Return whether an agent holds members for what is expected."""
+        """Return whether `observer` reports the expected status for each member."""
         members = self[observer].members()
         return all(members.get(n, {}).get("status", "unknown") == s for n, s in expected.items())
 
     def listen(self, filters: str) -> dict[str, Listener]:
-        """Listen to the events of everybody."""
+        """Return an event listener for each agent."""
         found = {name: Listener(agent.rpc, filters) for name, agent in self.agents.items()}
         self._listeners += found.values()
         return found
 
     def close(self) -> None:
-        """End everything."""
+        """Close the listeners and kill all agents."""
         for listener in self._listeners:
             listener.close()
         for agent in self.agents.values():

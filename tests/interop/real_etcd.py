@@ -46,7 +46,7 @@ LEASES = 1000
 
 
 class RealEtcd:
-    """One corner of a server. Close it: a lease that ends later moves others' revisions."""
+    """An isolated part of an etcd server. Close it, or its expiring leases affect other tests."""
 
     def __init__(self, server: Etcd) -> None:
         self.server = server
@@ -58,7 +58,7 @@ class RealEtcd:
         self.base = int(self._put_outside()["header"]["revision"]) - 1
 
     def close(self) -> None:
-        """End the leases that were granted."""
+        """Revoke the leases that were granted."""
         for lease in self._granted:
             with suppress(EtcdError):
                 self.lease_revoke(lease)
@@ -174,7 +174,7 @@ class RealEtcd:
     # --- answers
 
     def _number(self, answer: dict[str, Any], name: str) -> int:
-        """Return a revision of the corner's, 0 where there is none."""
+        """Return a revision from a response, relative to the base revision, or 0 if absent."""
         number = int(answer.get(name, 0))
         return number - self.base if number else 0
 
@@ -218,7 +218,7 @@ class RealEtcd:
     # --- the face
 
     def call(self, request: RequestOp) -> ResponseOp:
-        """Put any request about keys."""
+        """Send a put, range, delete or transaction request."""
         methods = {
             PutRequest: "kv/put",
             RangeRequest: "kv/range",
@@ -228,19 +228,19 @@ class RealEtcd:
         return self._response(request, self._call(methods[type(request)], self._encode(request)))
 
     def compact(self, revision: int) -> CompactionResponse:
-        """Compact the server up to a revision of the corner's."""
+        """Compact the server up to a relative revision."""
         answer = self._call("kv/compaction", {"revision": self.base + revision})
         return CompactionResponse(self._head(answer))
 
     def lease_grant(self, ttl: int, id: int) -> LeaseGrantResponse:  # noqa: A002
-        """Begin a lease."""
+        """Grant a lease."""
         answer = self._call("lease/grant", {"TTL": ttl, "ID": self._lease(id)})
         lease = int(answer["ID"]) - self.first_lease
         self._granted.add(lease)
         return LeaseGrantResponse(self._head(answer), lease, int(answer["TTL"]))
 
     def lease_revoke(self, id: int) -> LeaseRevokeResponse:  # noqa: A002
-        """End a lease."""
+        """Revoke a lease."""
         return LeaseRevokeResponse(self._head(self._call("lease/revoke", {"ID": self._lease(id)})))
 
     def lease_keep_alive(self, id: int) -> LeaseKeepAliveResponse:  # noqa: A002
@@ -249,7 +249,7 @@ class RealEtcd:
         return LeaseKeepAliveResponse(self._head(answer), id, int(answer.get("TTL", 0)))
 
     def lease_time_to_live(self, id: int) -> LeaseTimeToLiveResponse:  # noqa: A002
-        """Tell what a lease has; the seconds left are the server's own, and not told."""
+        """Return a lease's granted TTL and keys, but not the real remaining time, which varies."""
         answer = self._call("lease/timetolive", {"ID": self._lease(id), "keys": True})
         keys = (base64.b64decode(key).removeprefix(self.prefix) for key in answer.get("keys", ()))
         granted = int(answer.get("grantedTTL", 0))
@@ -257,7 +257,7 @@ class RealEtcd:
         return LeaseTimeToLiveResponse(self._head(answer), id, left, granted, tuple(sorted(keys)))
 
     def watch(self, request: WatchCreateRequest, until: int) -> Iterator[WatchResponse]:
-        """Yield what a watch is told, up to the response with a revision's events, or its end."""
+        """Yield a watch's responses until one has an event at revision `until` or is cancelled."""
         for response in self.follow(request):
             yield response
             told = [event.kv.mod_revision for event in response.events]
@@ -265,7 +265,7 @@ class RealEtcd:
                 return
 
     def follow(self, request: WatchCreateRequest) -> Generator[WatchResponse, None, None]:
-        """Yield what a watch is told, for ever; the first begins it."""
+        """Yield a watch's responses indefinitely. The first response confirms its creation."""
         with self.server.stream("watch", create_request=self._encode(request)) as answers:
             yield from map(self._watch_response, answers)
 

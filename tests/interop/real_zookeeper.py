@@ -71,7 +71,7 @@ _corners = count(1)
 
 
 def _unheard(_event: object) -> None:
-    """Take what kazoo tells of a watch: we listen before."""
+    """Ignore kazoo's watch callback; events are captured from the wire instead."""
 
 
 class CreateContainer(Create2):  # type: ignore[misc] # kazoo has no types
@@ -133,7 +133,7 @@ class GetEphemerals(GetAllChildrenNumber):
 
 
 class MultiRead:
-    """Several reads at once. What a node holds comes with its stat, its children without."""
+    """Several reads in one request. Data results include a stat; children results do not."""
 
     type = 22
 
@@ -166,11 +166,12 @@ class MultiRead:
 
 
 class RealZooKeeper:
-    """One corner of a server, with sessions of its own. Close it.
+    """An isolated subtree of a ZooKeeper server, with separate sessions. Close it after use.
 
     Args:
+
         server: The server.
-        client: A client for what is not of a session.
+        client: A client for operations outside the tested sessions.
     """
 
     def __init__(self, server: ZooKeeper, client: KazooClient) -> None:
@@ -184,19 +185,19 @@ class RealZooKeeper:
         self._sessions = ExitStack()
 
     def close(self) -> None:
-        """End the sessions, and delete everything."""
+        """Close the sessions and delete the subtree."""
         self._sessions.close()
         self.client.delete(self.root, recursive=True)
 
     def open_session(self, id: int, timeout: float = PATIENCE) -> RealSession:  # noqa: A002
-        """Begin a session that answers call by an id of the caller's."""
+        """Open a session, which responses identify by the caller's `id`."""
         client = self._sessions.enter_context(self.server.client(timeout))
         session = RealSession(self, client)
         self.ids[client.client_id[0]] = id
         return session
 
     def stat(self, stat: ZnodeStat) -> Stat:
-        """Return a stat as of the corner; times are the server's own."""
+        """Return a stat with relative zxids and the caller's session ID. Times are unchanged."""
         return Stat(
             stat.czxid - self.base,
             stat.mzxid - self.base,
@@ -212,18 +213,18 @@ class RealZooKeeper:
         )
 
     def theirs(self, path: str) -> str:
-        """Return where a path of the corner's is on the server; what is none is left alone."""
+        """Return the server path for a path in the subtree. A relative path is left unchanged."""
         if path == "/":
             return self.root or "/"
         return self.root + path if path.startswith("/") else path
 
     def ours(self, path: str) -> str:
-        """Return the path in the corner."""
+        """Convert a server path to a path in the subtree."""
         return path.removeprefix(self.root) or "/"
 
 
 class RealSession:
-    """One session, with the methods of ours."""
+    """One real session, with the same methods as the ZooKeeper dialect's sessions."""
 
     def __init__(self, zookeeper: RealZooKeeper, client: Any) -> None:
         self._zookeeper = zookeeper
@@ -273,7 +274,7 @@ class RealSession:
         return self._zookeeper.stat(answer)
 
     def multi(self, requests: Sequence[Request]) -> tuple[Result, ...]:
-        """Do all of some requests, or none. What was created has no stat."""
+        """Execute the requests atomically. Results of creations have no stat."""
         answers = self._call(Transaction([self._encode(one) for one in requests]))
         return tuple(map(self._result, requests, answers))
 
@@ -336,12 +337,12 @@ class RealSession:
         return number
 
     def get_ephemerals(self, prefix_path: str) -> tuple[str, ...]:
-        """Return the session's ephemeral nodes below what a text begins, sorted."""
+        """Return the session's ephemeral nodes whose paths begin with `prefix_path`, sorted."""
         paths = self._call(GetEphemerals(self._zookeeper.theirs(prefix_path)))
         return tuple(sorted(map(self._zookeeper.ours, paths)))
 
     def sync(self, path: str) -> str:
-        """Wait until the server knows what its leader does."""
+        """Wait until the server has caught up with its leader."""
         return self._zookeeper.ours(self._call(Sync(self._zookeeper.theirs(path))))
 
     def add_watch(self, path: str, mode: AddWatchMode) -> None:
@@ -353,7 +354,7 @@ class RealSession:
         self._call(RemoveWatches(self._zookeeper.theirs(path), int(kind)))
 
     def events(self) -> list[WatchedEvent]:
-        """Return the events of everything that was answered to anybody before."""
+        """Return and clear the watch events caused by all previously completed requests."""
         # Events of what was committed before come before the answer to a later request.
         self._client.exists("/")
         events = list(self._events)
@@ -362,7 +363,7 @@ class RealSession:
 
     @property
     def zxid(self) -> int:
-        """The newest transaction that the last answer told of."""
+        """The relative zxid in the most recent response."""
         newest: int = self._client.last_zxid - self._zookeeper.base
         return newest
 
@@ -372,11 +373,11 @@ class RealSession:
         return bool(self._client.connected)
 
     def fall_silent(self) -> None:
-        """Send nothing any more, until the server ends it."""
+        """Stop sending pings, so that the server expires the session."""
         self._client._connection._send_ping = lambda _timeout: None
 
     def close(self) -> None:
-        """End it."""
+        """Close the session."""
         self._client.stop()
         self._client.close()
 

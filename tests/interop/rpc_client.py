@@ -13,7 +13,7 @@ from memberlist import Address, parse_address
 
 
 class RpcClient:
-    """One connection, its handshake made; close it at the end."""
+    """One RPC connection with a completed handshake. Close it after use."""
 
     def __init__(self, rpc: str) -> None:
         address: Address = parse_address(rpc, 7373)
@@ -23,7 +23,7 @@ class RpcClient:
         self.ask("handshake", {"Version": 1})
 
     def ask(self, command: str, body: dict[str, Any] | None = None, *, bodies: int = 0) -> Any:
-        """Send a request and return what follows the header of its answer, if anything should."""
+        """Send a request; return the response body if `bodies` says that there is one."""
         self.send(command, body)
         header = self.read()
         assert header[b"Error"] == b"", header
@@ -51,14 +51,14 @@ class RpcClient:
             self._unpacker.feed(data)
 
     def close(self) -> None:
-        """Hang up; a read that waits ends."""
+        """Close the connection, which interrupts any pending read."""
         with suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
         self._socket.close()
 
 
 class Listener:
-    """Every record of a stream, gathered by a thread until it is closed."""
+    """Collects every record of an event stream in a background thread until it is closed."""
 
     def __init__(self, rpc: str, filters: str) -> None:
         self.records: list[dict[bytes, Any]] = []
@@ -83,6 +83,6 @@ class Listener:
         return [(r[b"Name"].decode(), r[b"Payload"] or b"") for r in self.records]
 
     def close(self) -> None:
-        """End it."""
+        """Close the stream."""
         self._client.close()
         self._thread.join(10.0)

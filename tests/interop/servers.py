@@ -38,11 +38,12 @@ def encoded(data: bytes) -> str:
 
 
 class EtcdError(Exception):
-    """A refusal of etcd's.
+    """An error response from etcd.
 
     Attributes:
-        code: Of gRPC, such as 11 for OUT_OF_RANGE.
-        message: In etcd's words.
+
+        code: The gRPC status code, such as 11 for OUT_OF_RANGE.
+        message: etcd's error message.
     """
 
     def __init__(self, code: int, message: str) -> None:
@@ -52,11 +53,12 @@ class EtcdError(Exception):
 
 
 class Etcd(Started):
-    """One `etcd` process that is a cluster of one.
+    """One `etcd` process that forms a single-member cluster.
 
     Args:
-        directory: For its data and its log; must be empty.
-        options: More flags.
+
+        directory: The directory for data and the log; must be empty.
+        options: Additional flags.
     """
 
     def __init__(self, directory: Path, *options: str) -> None:
@@ -70,17 +72,18 @@ class Etcd(Started):
         self.begin(command, directory / "etcd.log")
 
     def answers(self) -> bool:
-        """Return whether it answers already."""
+        """Return whether the server responds to requests."""
         try:
             return "header" in self.call("kv/range", key=encoded(b"a"))
         except (OSError, EtcdError):
             return False
 
     def call(self, method: str, **fields: Any) -> dict[str, Any]:
-        """Send one request to `/v3/<method>`; return its answer.
+        """Send one request to `/v3/<method>`, and return the response.
 
         Raises:
-            EtcdError: If etcd refuses it.
+
+            EtcdError: If etcd rejects the request.
         """
         host, port = self.address
         with closing(http.client.HTTPConnection(host, port, timeout=PATIENCE)) as connection:
@@ -92,7 +95,7 @@ class Etcd(Started):
 
     @contextmanager
     def stream(self, method: str, **fields: Any) -> Iterator[Iterator[dict[str, Any]]]:
-        """Send one request whose answers do not end, as a watch's; yield an iterator of them."""
+        """Send a streaming request, such as a watch, and yield an iterator over its responses."""
         host, port = self.address
         with closing(http.client.HTTPConnection(host, port, timeout=PATIENCE)) as connection:
             connection.request("POST", f"/v3/{method}", json.dumps(fields))
@@ -101,12 +104,13 @@ class Etcd(Started):
 
 
 class ZooKeeper(Started):
-    """One ZooKeeper process that stands alone.
+    """One standalone ZooKeeper process.
 
     Args:
-        directory: For its data and its log; must be empty.
-        extended_types: Whether nodes may have a time to live, which is off by default.
-        more: Further lines of `zoo.cfg`.
+
+        directory: The directory for data and the log; must be empty.
+        extended_types: Whether to enable TTL nodes, which are disabled by default.
+        more: Additional lines for `zoo.cfg`.
     """
 
     def __init__(self, directory: Path, *, extended_types: bool = True, more: str = "") -> None:
@@ -131,7 +135,7 @@ class ZooKeeper(Started):
         self.begin(command, directory / "zookeeper.log")
 
     def answers(self) -> bool:
-        """Return whether it gives sessions already."""
+        """Return whether the server accepts sessions."""
         try:
             # A starting server may lose the first request for a session: ask again soon.
             with self.client(timeout=1.0):
@@ -141,7 +145,7 @@ class ZooKeeper(Started):
 
     @contextmanager
     def client(self, timeout: float = 30.0) -> Iterator[KazooClient]:
-        """Yield a connected client with a session of its own; its session is closed after."""
+        """Yield a connected client with a new session, and close the session afterwards."""
         client = KazooClient(text(self.address), timeout=timeout)
         client.start(timeout=PATIENCE)
         try:

@@ -33,7 +33,7 @@ class Server(Started):
 
 
 class Rig:
-    """What the conformance suite needs of a backend."""
+    """The backend operations that the conformance suite needs."""
 
     url: str
     directory: Path
@@ -43,7 +43,7 @@ class Rig:
         return shoal.connect(self.url, **options)
 
     async def ready(self):
-        """Wait until each server takes part."""
+        """Wait until every server is active in the cluster."""
         async with asyncio.timeout(120):
             while True:
                 try:

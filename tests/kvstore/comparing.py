@@ -37,7 +37,7 @@ def plain(value: Any) -> Any:
 
 
 def plain_field(name: str, value: Any) -> Any:
-    """Return a field of a result; those that hold records are known by their names."""
+    """Normalise one field of a result. Fields that hold records are recognised by name."""
     if name in {"record", "previous_record"}:
         return None if value is None else plain(make_entry(value))
     if name in {"records", "previous_records"}:
@@ -46,13 +46,13 @@ def plain_field(name: str, value: Any) -> Any:
 
 
 def plain_applied(applied: Applied) -> Any:
-    """Return what a command did; events in the order of keys."""
+    """Normalise the outcome of a command, with its events sorted."""
     events = sorted(map(plain, applied.events), key=repr)
     return applied.index, applied.changed, plain(applied.result), events
 
 
 def waiting_indexes(result: Any) -> list[int]:
-    """Return the indexes to wait with in a result, in order."""
+    """Return the blocking-query indexes in a result, in order."""
     if isinstance(result, READS):
         return [result.index]
     results = getattr(result, "results", ())

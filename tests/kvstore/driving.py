@@ -14,7 +14,7 @@ R = TypeVar("R")
 
 
 def made(*commands: Command, store: Store | None = None, now: int | None = None) -> Store:
-    """Return a store to which commands were applied, none of which was refused."""
+    """Apply commands to a store, assert that all succeed, and return the store."""
     store = Store() if store is None else store
     for command in commands:
         applied = store.apply(command, now=now)
@@ -23,14 +23,14 @@ def made(*commands: Command, store: Store | None = None, now: int | None = None)
 
 
 def done(store: Store, command: Command, kind: type[R], now: int | None = None) -> R:
-    """Apply a command and return its answer, of the kind that is expected."""
+    """Apply a command, assert that its result has type `kind`, and return the result."""
     result = store.apply(command, now=now).result
     assert isinstance(result, kind), result
     return result
 
 
 def refused(store: Store, command: Command, kind: type[R], now: int | None = None) -> R:
-    """Apply a command of a log that is refused, changing nothing, and return the refusal."""
+    """Apply a log entry, assert that it is rejected without effect, and return the refusal."""
     before = contents(store)
     applied = store.apply(command, index=store.applied_index + 1, now=now)
     assert isinstance(applied.result, kind), applied.result
@@ -43,12 +43,12 @@ def refused(store: Store, command: Command, kind: type[R], now: int | None = Non
 
 
 def answer(store: Store, command: Command) -> Result:
-    """Apply a command and return whatever it answers."""
+    """Apply a command and return its result."""
     return store.apply(command).result
 
 
 def contents(store: Store) -> tuple[object, list[tuple[str, list[Any]]]]:
-    """Return the state row by row, but for the numbers that every command moves."""
+    """Return the store's header and rows, without the counters that every command advances."""
     with store.view() as view:
         header = {
             name: value
@@ -65,7 +65,7 @@ def keys(store: Store, prefix: str = "") -> list[str]:
 
 
 def restored(store: Store) -> Store:
-    """Return a store made of the snapshot of another."""
+    """Return a new store, restored from a snapshot of `store`."""
     reader = SnapshotReader(Store.importer, verify=True)
     for piece in SnapshotWriter(store.view()):
         reader.feed(piece)

@@ -217,7 +217,7 @@ SCALARS: dict[str, st.SearchStrategy[Any]] = {
 
 
 def typed(annotation: str) -> st.SearchStrategy[Any]:
-    """Return a strategy for what an annotation of a message's field allows."""
+    """Return a strategy for the values that a message field's annotation allows."""
     if annotation.startswith("tuple[") and annotation.endswith(", ...]"):
         return st.lists(typed(annotation[6:-6]), max_size=3).map(tuple)
     if annotation.startswith("tuple["):
@@ -236,7 +236,7 @@ OPERATIONS = [c.Put, c.Create, c.Delete, c.DeleteRange, c.Touch, c.Lock, c.Unloc
 
 
 def operations() -> st.SearchStrategy[Any]:
-    """Return a strategy for what may stand in a transaction."""
+    """Return a strategy for the operations of a transaction."""
     return st.one_of([any_of(cls) for cls in OPERATIONS])
 
 

@@ -38,7 +38,7 @@ TEN = 10.0
 
 @frozen
 class Said:
-    """What was written to a stream, read."""
+    """A decoded message that was written to a stream."""
 
     stream: int
     message: StreamMessage
@@ -51,7 +51,7 @@ def push_pull(*nodes: Node, join: bool = False, state: bytes = b"") -> PushPull:
 
 
 def stream_bytes(message: StreamMessage) -> bytes:
-    """Return a message as it goes over a plain stream."""
+    """Encode a message for an unencrypted stream."""
     match message:
         case PushPull(join, nodes, state):
             return encode_push_pull(join, nodes, state)
@@ -66,7 +66,7 @@ def stream_bytes(message: StreamMessage) -> bytes:
 
 
 def read_stream(data: bytes) -> StreamMessage | None:
-    """Return the message of a plain direction, or None if it is not whole."""
+    """Decode a message from an unencrypted stream; return None if it is incomplete."""
     decoder = StreamDecoder(
         label=b"",
         label_check_skipped=False,
@@ -79,7 +79,7 @@ def read_stream(data: bytes) -> StreamMessage | None:
 
 
 def speech(machine: Memberlist) -> list[Any]:
-    """Return every output that waits, what is said on plain streams as `Said`."""
+    """Return all pending outputs, with unencrypted stream messages decoded as `Said`."""
     return [_read(output) for output in drain(machine)]
 
 
@@ -92,23 +92,24 @@ def _read(output: Any) -> Any:
 
 
 def accepts(machine: Memberlist, by: str = "b", *, now: float) -> int:
-    """Have a member open a stream to the machine; return its number."""
+    """Accept a stream from member `by`, and return the stream's number."""
     return machine.stream_accepted(address(by), now)
 
 
 def tells(machine: Memberlist, stream: int, message: StreamMessage, *, now: float) -> None:
-    """Have the other side of a stream say something."""
+    """Deliver a message from the peer on `stream`."""
     machine.stream_received(stream, stream_bytes(message), now)
 
 
 class Wire:
-    """Machines that hear each other at once.
+    """A network that connects state machines without delay.
 
     Attributes:
-        now: The time that all of them are told.
-        events: What each machine told its application, by name, in order.
+
+        now: The current time of all state machines.
+        events: Member name -> the member's events, in order.
         packets: Every datagram that was sent: from, to, bytes.
-        cut: Pairs of names between which nothing goes, in this direction.
+        cut: The (sender, receiver) pairs between which traffic is dropped.
     """
 
     def __init__(self, *machines: Memberlist, now: float = 0.0) -> None:
@@ -125,27 +126,27 @@ class Wire:
         return next(machine for machine in self.machines.values() if machine.name == name)
 
     def add(self, machine: Memberlist) -> None:
-        """Plug a machine in, in the place of an older one at its address."""
+        """Add a state machine, replacing any previous one at its address."""
         self.machines[machine.node.address] = machine
         self.events.setdefault(machine.name, [])
         self.pump()
 
     def remove(self, name: str) -> None:
-        """Take a machine away without a word."""
+        """Remove a state machine without a graceful leave."""
         del self.machines[self[name].node.address]
 
     def separate(self, *names: str) -> None:
-        """Cut all ways between these members."""
+        """Drop all traffic between the named members."""
         self.cut |= {(one, other) for one in names for other in names}
 
     def call(self, name: str, method: str, *args: Any, **options: Any) -> Any:
-        """Give a command and carry what comes of it."""
+        """Call a command on a member, and deliver the resulting traffic."""
         handle = getattr(self[name], method)(*args, self.now, **options)
         self.pump()
         return handle
 
     def run(self, seconds: float) -> None:
-        """Let time pass."""
+        """Advance time by `seconds`."""
         end = self.now + seconds
         while True:
             due = [
@@ -162,7 +163,7 @@ class Wire:
             self.pump()
 
     def pump(self) -> None:
-        """Carry until nobody has anything to say."""
+        """Deliver traffic until no member has pending outputs."""
         busy = True
         while busy:
             busy = False
@@ -173,7 +174,7 @@ class Wire:
                 machine.check_invariants()
 
     def heard(self, name: str, kind: Any = object) -> list[Any]:
-        """Return and forget a machine's events of a kind; forget its others too."""
+        """Return a member's events of one kind, and clear all of its events."""
         events = self.events[name]
         self.events[name] = []
         return [event for event in events if isinstance(event, kind)]

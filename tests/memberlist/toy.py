@@ -73,7 +73,7 @@ class Toy:
     # --- commands
 
     def say(self, output: Any, now: float) -> None:
-        """Put out anything."""
+        """Emit `output`."""
         self.heard.append(("said", now))
         self._outputs.append(output)
 

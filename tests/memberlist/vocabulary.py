@@ -81,9 +81,9 @@ ELSEWHERE = ("10.9.9.9", 7946)
 
 
 def address(name: str) -> Address:
-    """Return where a member lives: `a` at 10.0.0.1 .. `z` at 10.0.0.26, `n300` at 10.1.1.44.
+    """Return a member's address: `a` is 10.0.0.1, `z` is 10.0.0.26, and `n300` is 10.1.1.44.
 
-    A longer name without a number lives where its first letter does.
+    A longer name without a number has the address of its first letter.
     """
     if not name[1:].isdigit():
         return f"10.0.0.{ord(name[0]) - 96}", 7946
@@ -115,17 +115,18 @@ def machine(
     options: dict[str, Any] | None = None,
     **changes: Any,
 ) -> Memberlist:
-    """Return a quiet member.
+    """Return a member with the `QUIET` configuration.
 
     Args:
-        name: Its name.
-        knows: Names or records of members that it takes for alive.
-        seed: Of its rng.
-        now: When it starts.
-        fresh: Whether its own introduction still waits to be told.
+
+        name: The member's name.
+        knows: Names or records of the members that it initially considers alive.
+        seed: The seed of its rng.
+        now: The start time.
+        fresh: Whether to leave its initial alive message in the broadcast queue.
         preset: The preset that its configuration starts from.
         options: Arguments of `Memberlist` (meta, incarnation, accept, ...).
-        changes: Fields of its configuration; they win over `QUIET`.
+        changes: Configuration fields, which override `QUIET`.
     """
     config: Config = getattr(Config, preset)(**(QUIET | changes))
     known = [node(who) if isinstance(who, str) else who for who in knows]
@@ -185,7 +186,7 @@ def dead(name: str, incarnation: int = 1, *, by: str) -> Dead:
 
 
 def killed(name: str, incarnation: int = 1, *, by: str) -> tuple[Suspect, Dead]:
-    """Return what is told of a member that dies: a verdict alone would only be a suspicion."""
+    """Return a suspect and a dead message. A dead message alone would only start a suspicion."""
     return suspect(name, incarnation, by=by), dead(name, incarnation, by=by)
 
 
@@ -220,10 +221,11 @@ def _encode(message: Message) -> bytes:
 
 
 def decode(data: bytes) -> tuple[Message, ...]:
-    """Return the messages of a plain packet, in order.
+    """Return the messages of an unencrypted packet, in order.
 
     Raises:
-        DecodeError: It is encrypted, or not a packet.
+
+        DecodeError: The data is encrypted or is not a packet.
     """
     kind = data[0]
     if kind == 12:
@@ -250,7 +252,7 @@ def decode(data: bytes) -> tuple[Message, ...]:
 
 @frozen
 class Sent:
-    """A datagram, read: where it goes and what it says."""
+    """A decoded datagram: its destination and its messages."""
 
     to: Address
     messages: tuple[Message, ...]
@@ -262,7 +264,7 @@ def sent(to: str | Address, *messages: Message) -> Sent:
 
 
 def drain(machine: Memberlist) -> list[Output | Sent]:
-    """Return every output that waits, datagrams as `Sent` where they can be read."""
+    """Return all pending outputs, with decodable datagrams converted to `Sent`."""
     outputs: list[Output | Sent] = []
     while (output := machine.poll()) is not None:
         outputs.append(_read(output))
@@ -281,7 +283,7 @@ def _read(output: Output) -> Output | Sent:
 def deliver(
     machine: Memberlist, *messages: Message, source: str | Address = "b", now: float
 ) -> None:
-    """Have one packet arrive from a member (or an address), with these messages in it."""
+    """Deliver one packet with these messages from a member or an address."""
     where = address(source) if isinstance(source, str) else source
     machine.receive_datagram(encode(*messages), where, now)
 
@@ -299,13 +301,13 @@ def nack_from(machine: Memberlist, name: str, sequence: int, *, now: float) -> N
 def hears(
     machine: Memberlist, *messages: Message, source: str | Address = "b", now: float
 ) -> list[Any]:
-    """Deliver one packet and return what comes of it."""
+    """Deliver one packet and return the resulting outputs."""
     deliver(machine, *messages, source=source, now=now)
     return drain(machine)
 
 
 def timeline(machine: Memberlist, until: float) -> list[tuple[float, Output | Sent]]:
-    """Wake the machine whenever it wants until a time; return its outputs with their times."""
+    """Fire all timeouts up to `until`; return the outputs with their times."""
     line: list[tuple[float, Output | Sent]] = []
     while (due := machine.next_timeout()) is not None and due <= until:
         machine.handle_timeout(due)
@@ -314,16 +316,16 @@ def timeline(machine: Memberlist, until: float) -> list[tuple[float, Output | Se
 
 
 def run(machine: Memberlist, until: float) -> list[Output | Sent]:
-    """Wake the machine whenever it wants until a time; return its outputs."""
+    """Fire all timeouts up to `until`; return the outputs."""
     return [output for _, output in timeline(machine, until)]
 
 
 def peace(
     machine: Memberlist, until: float, *, silent: str = ""
 ) -> list[tuple[float, Output | Sent]]:
-    """Run until a time while everybody answers each ping at once, but those who are `silent`.
+    """Run to `until` while every member except those in `silent` acks each ping immediately.
 
-    Pings, and what their answers cause, are left out.
+    The result omits the pings and their `PingCompleted` events.
     """
     line: list[tuple[float, Output | Sent]] = []
     while (due := machine.next_timeout()) is not None and due <= until:
@@ -350,7 +352,7 @@ def tell_all(machine: Memberlist, now: float) -> None:
 
 
 def news(machine: Memberlist, now: float) -> tuple[Message, ...]:
-    """Return what the machine has to tell now: what rides on the answer to a ping."""
+    """Ping the member, and return the broadcasts that it piggybacks on the ack."""
     deliver(machine, ping(0, machine.name, by="z"), source="z", now=now)
     for output in drain(machine):
         if isinstance(output, Sent) and output.messages[0] == ack(0):
@@ -363,7 +365,7 @@ def news(machine: Memberlist, now: float) -> tuple[Message, ...]:
 
 @frozen
 class Probed:
-    """The direct ping of a probe: when, whom, and under which number."""
+    """The direct ping of a probe: its time, target and sequence number."""
 
     at: float
     node: str
@@ -372,7 +374,7 @@ class Probed:
 
 
 def next_probe(machine: Memberlist) -> Probed:
-    """Wake the machine until it probes somebody; other outputs on the way are dropped."""
+    """Fire timeouts until the member sends a probe, discarding other outputs."""
     for _ in range(1000):
         due = machine.next_timeout()
         assert due is not None, "it never wakes again"
@@ -397,12 +399,12 @@ def evidence(
 
 
 def prober(knows: Any = "bcd", **changes: Any) -> Memberlist:
-    """Return `a`, who knows these members and has nothing to tell."""
+    """Return member `a`, which knows the given members and has no queued broadcasts."""
     return machine("a", knows=knows, **changes)
 
 
 def probing(name: str, knows: Any = "bcd", **changes: Any) -> tuple[Memberlist, Probed]:
-    """Return a prober at the moment of its first probe, which goes to this member."""
+    """Return a member whose first probe targets `name`, together with that probe."""
     for seed in range(100):
         a = prober(knows, seed=seed, **changes)
         if (probe := next_probe(a)).node == name:
@@ -411,7 +413,7 @@ def probing(name: str, knows: Any = "bcd", **changes: Any) -> tuple[Memberlist, 
 
 
 def helpers_of(line: list[tuple[float, Any]]) -> list[str]:
-    """Return the names of those who are asked to help, in order."""
+    """Return the names of the members that were sent indirect ping requests, in order."""
     names = {address(name): name for name in "abcdefgh"}
     return [
         names[output.to]
@@ -424,7 +426,7 @@ def helpers_of(line: list[tuple[float, Any]]) -> list[str]:
 
 
 def make(**options: Any) -> Memberlist:
-    """Return a member of default configuration, some arguments changed."""
+    """Return a member with the default configuration; `options` override constructor arguments."""
     arguments: dict[str, Any] = {
         "name": "a",
         "address": address("a"),
@@ -452,7 +454,7 @@ def joining(*seeds: str, **changes: Any) -> tuple[Memberlist, list[int]]:
 
 
 def listener(**changes: Any) -> Memberlist:
-    """Return `a`, who knows b, c and d and has nothing to tell."""
+    """Return member `a`, which knows b, c and d and has no queued broadcasts."""
     changes.setdefault("knows", "bcd")
     return machine("a", **changes)
 

@@ -15,7 +15,7 @@ from tests.nemesis.run import LASTING, run
 
 
 def main() -> int:
-    """Run rounds until the time is over; return 1 if clients saw what they should not."""
+    """Run rounds for the requested duration; return 1 if a history shows a violation."""
     parser = argparse.ArgumentParser(prog="python -m tests.nemesis", description=__doc__)
     add = parser.add_argument
     add("--kind", choices=KINDS, default="node", help="of cluster (default: %(default)s)")

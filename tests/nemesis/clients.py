@@ -27,10 +27,11 @@ class Clients:
     """The clients of one host.
 
     Args:
-        store: What they use.
-        name: Begins the names of clients; different after each start of the host.
-        notes: Where they write down what they see.
-        rng: Decides what they ask.
+
+        store: The store that the clients use.
+        name: The prefix of the clients' names, which is different after each restart of the host.
+        notes: The file in which the clients record their history.
+        rng: The source of random requests.
     """
 
     def __init__(self, store: Store, name: str, notes: Notes, rng: Random) -> None:
@@ -41,13 +42,13 @@ class Clients:
         self._values = count(1)
 
     async def run(self) -> None:
-        """Ask, until the store ends."""
+        """Run all workloads until the store stops."""
         async with asyncio.TaskGroup() as group:
             for work in (self._use_registers, self._add, self._lock, self._watch):
                 group.create_task(work())
 
     async def _read(self, key: str) -> tuple[str, int] | None:
-        """Read a key, and note the answer; None without the key, or without an answer."""
+        """Read a key and record the result. Return None if the key is absent or the read fails."""
         call = self._notes.call("read", key=key)
         try:
             found = await self._store.get(key)
@@ -60,7 +61,7 @@ class Clients:
     async def _write(
         self, kind: str, key: str, value: str, revision: int | None = None, **more: Any
     ) -> None:
-        """Write a key, and note the answer."""
+        """Write a key and record the result."""
         call = self._notes.call(kind, key=key, value=value, **more)
         try:
             is_done = await self._store.put(key, value, revision)

@@ -20,11 +20,12 @@ RESTART_PAUSE = 2.0
 
 
 class Cluster:
-    """A cluster whose hosts run `tests.nemesis.host`; here of nodes.
+    """A cluster whose hosts run `tests.nemesis.host`. This base class uses `shoal.Node`.
 
     Args:
-        folder: For disks, notes and logs.
-        seed: Decides what clients ask.
+
+        folder: The directory for data directories, histories and logs.
+        seed: The seed of the clients' requests.
         tag: See `Hosts`.
     """
 
@@ -50,7 +51,7 @@ class Cluster:
         return [words]
 
     def directory(self, name: str) -> Path:
-        """Return the disk of a server."""
+        """Return a server's data directory."""
         return self.folder / f"{name}.disk"
 
     def start(self, name: str) -> None:
@@ -72,7 +73,7 @@ class Cluster:
             os.kill(process.pid, number)
 
     def kill(self, *names: str) -> None:
-        """Kill all processes of some hosts at one moment."""
+        """Kill all processes of the named hosts simultaneously."""
         processes = [process for name in names for process in self._processes.pop(name)]
         for process in processes:
             process.kill()
@@ -80,7 +81,7 @@ class Cluster:
             process.wait()
 
     def revive(self) -> list[str]:
-        """Start hosts again where something has ended by itself; return which."""
+        """Restart every host on which a process has exited, and return those hosts' names."""
         ended = [
             name
             for name, processes in self._processes.items()
@@ -92,24 +93,24 @@ class Cluster:
         return ended
 
     def forget_unsynced(self, name: str, rng: Random) -> int:
-        """Take back what a killed server had not synced; return how many writes that were."""
+        """Undo a killed server's unsynced writes, and return their number."""
         return disk.forget(self.folder / f"{name}.journal", rng)
 
     def set_voting(self, name: str, *, votes: bool) -> None:
-        """Take a server's vote or give it back, where the operator decides who votes."""
+        """Promote or demote a server, if this kind of cluster has operator-assigned voters."""
 
     def remove_member(self, name: str) -> None:
-        """Remove a server from the cluster, where there is a command for that."""
+        """Remove a server from the cluster, if this kind of cluster has a command for that."""
 
     def add_member(self, name: str) -> None:
-        """Announce a server that is about to start, where there is a command for that."""
+        """Add a server that is about to start, if this kind of cluster has a command for that."""
 
     def renewing_leases(self) -> AbstractContextManager[object]:
-        """Renew many leases during the block, where there are leases."""
+        """Renew many leases during the block, if this kind of cluster has leases."""
         return nullcontext()
 
     def leader(self) -> str:
-        """Return the server that leads in the highest term, by what it said."""
+        """Return the server whose log reports leadership in the highest term."""
         terms = {
             name: max(
                 map(int, re.findall(r"LEADS in term (\d+)", self.log(name).read_text())), default=0
@@ -131,13 +132,13 @@ class Cluster:
         return done.stdout
 
     def close(self) -> None:
-        """End everything."""
+        """Stop all processes and remove the hosts."""
         self.kill(*list(self._processes))
         self.hosts.close()
 
 
 class EtcdCluster(Cluster):
-    """Servers of `shoal etcd`, and clients beside each."""
+    """`shoal etcd` servers, with clients on each host."""
 
     added: frozenset[str] = frozenset()
 
@@ -200,7 +201,7 @@ class EtcdCluster(Cluster):
 
 
 class ZookeeperCluster(Cluster):
-    """Servers of `shoal zookeeper`, and clients beside each."""
+    """`shoal zookeeper` servers, with clients on each host."""
 
     observer: str | None = None
 

@@ -20,7 +20,7 @@ SLOW = "slow-disks"
 
 
 def record(journal: Path) -> None:
-    """Note the writes of this process from now on, by replacing functions of `os`."""
+    """Patch `os` functions to record this process's subsequent writes and syncs in `journal`."""
     file = journal.open("ab", buffering=0)
     guard = threading.Lock()
     pwrite = os.pwrite
@@ -57,10 +57,11 @@ def _noted(sync: Any, guard: threading.Lock, file: BinaryIO) -> Any:
 
 
 def forget(journal: Path, rng: Random) -> int:
-    """Put back what was not synced; a part of the oldest write of a file may have survived.
+    """Undo the unsynced writes. Part of each file's oldest unsynced write may survive.
 
     Returns:
-        How many writes were lost.
+
+        The number of lost writes.
     """
     unsynced: dict[str, list[tuple[int, int, int, bytes]]] = {}
     covered: dict[str, int] = {}

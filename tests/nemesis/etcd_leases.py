@@ -21,7 +21,7 @@ ROUNDS, INTERVAL = 8, 1.0
 
 
 def main(address: str, folder: str) -> None:
-    """Grant and renew the leases, and note how many expired."""
+    """Grant and renew the leases, and record how many expired."""
     client = Client(address, waits=True, timeout=120)
     grant = client.channel.unary_unary(client.path("Lease/LeaseGrant"))
     request = pb.LeaseGrantRequest(TTL=TTL).SerializeToString()

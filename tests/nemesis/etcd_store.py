@@ -25,7 +25,7 @@ REFUSED = {grpc.StatusCode.NOT_FOUND, grpc.StatusCode.FAILED_PRECONDITION}
 
 @define
 class _Lease:
-    """A lock's lease, which ends at the earliest at `until`."""
+    """A lock's lease, which is valid at least until `until`."""
 
     fencing: int = 0
     until: float = 0.0
@@ -36,7 +36,7 @@ class _Lease:
 
 
 class EtcdStore:
-    """An etcd with these addresses for clients; a call that fails goes to another server."""
+    """An etcd client for the given addresses, which switches servers after a failed call."""
 
     def __init__(self, addresses: list[str]) -> None:
         # By default gRPC waits ever longer before it tries a dead server again.
@@ -130,7 +130,7 @@ class EtcdStore:
             await asyncio.sleep(ttl / 4)
 
     async def watch(self, prefix: str) -> AsyncIterator[Change]:
-        """See `Store`; after a failure it goes on at another server."""
+        """See `Store`. After a failure, the watch resumes on another server."""
         after = 0
         while True:
             create = pb.WatchCreateRequest(

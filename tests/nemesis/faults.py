@@ -18,7 +18,7 @@ Fault: TypeAlias = Callable[[Cluster, Random], AbstractContextManager[str]]
 
 @contextmanager
 def halves(cluster: Cluster, rng: Random) -> Iterator[str]:
-    """The leader and the client are cut off from the others."""
+    """Partition the leader and the client hosts from the other servers."""
     apart = [cluster.leader(), *cluster.clients]
     cluster.hosts.part(apart, [name for name in cluster.hosts.names if name not in apart])
     yield f"{' and '.join(apart)} apart"
@@ -27,7 +27,7 @@ def halves(cluster: Cluster, rng: Random) -> Iterator[str]:
 
 @contextmanager
 def mute(cluster: Cluster, rng: Random) -> Iterator[str]:
-    """The leader hears all, and nobody hears it."""
+    """Drop all packets that the leader sends; the leader still receives packets."""
     leader = cluster.leader()
     cluster.hosts.cut((leader, other) for other in cluster.hosts.names)
     yield f"nobody hears {leader}"
@@ -36,7 +36,7 @@ def mute(cluster: Cluster, rng: Random) -> Iterator[str]:
 
 @contextmanager
 def blackout(cluster: Cluster, rng: Random) -> Iterator[str]:
-    """No host hears another."""
+    """Drop all traffic between hosts."""
     names = cluster.hosts.names
     cluster.hosts.part(names, names)
     yield "no network"
@@ -45,7 +45,7 @@ def blackout(cluster: Cluster, rng: Random) -> Iterator[str]:
 
 @contextmanager
 def loss(cluster: Cluster, rng: Random) -> Iterator[str]:
-    """A third of all packets is lost."""
+    """Drop a third of all packets."""
     cluster.hosts.lose(33, cluster.hosts.names)
     yield "a third of all packets lost"
     cluster.hosts.heal()
@@ -53,7 +53,7 @@ def loss(cluster: Cluster, rng: Random) -> Iterator[str]:
 
 @contextmanager
 def kill(cluster: Cluster, rng: Random) -> Iterator[str]:
-    """The leader's process is killed."""
+    """Kill the leader's process."""
     leader = cluster.leader()
     cluster.kill(leader)
     yield f"{leader} killed"
@@ -62,7 +62,7 @@ def kill(cluster: Cluster, rng: Random) -> Iterator[str]:
 
 @contextmanager
 def pause(cluster: Cluster, rng: Random) -> Iterator[str]:
-    """The leader stands still, and doesn't notice."""
+    """Pause the leader's process."""
     leader = cluster.leader()
     cluster.send(leader, signal.SIGSTOP)
     yield f"{leader} paused"
@@ -80,7 +80,7 @@ def stall(cluster: Cluster, rng: Random) -> Iterator[str]:
 
 @contextmanager
 def demote(cluster: Cluster, rng: Random) -> Iterator[str]:
-    """The operator takes the leader's vote, and later gives it back."""
+    """Demote the leader to a non-voter, and promote it again afterwards."""
     leader = cluster.leader()
     cluster.set_voting(leader, votes=False)
     yield f"{leader} without a vote"
@@ -110,7 +110,7 @@ def replace(cluster: Cluster, rng: Random) -> Iterator[str]:
 
 @contextmanager
 def power(cluster: Cluster, rng: Random) -> Iterator[str]:
-    """All servers lose power at once, and what they had not synced."""
+    """Cut the power of all servers simultaneously, discarding their unsynced writes."""
     cluster.kill(*cluster.servers)
     lost = {name: cluster.forget_unsynced(name, rng) for name in cluster.servers}
     yield f"power cut; writes lost: {lost}"
@@ -120,7 +120,7 @@ def power(cluster: Cluster, rng: Random) -> Iterator[str]:
 
 @contextmanager
 def disk(cluster: Cluster, rng: Random) -> Iterator[str]:
-    """A server comes back under its name, without its disk."""
+    """Restart a server under the same name with an empty data directory."""
     name = rng.choice(cluster.servers)
     cluster.kill(name)
     shutil.rmtree(cluster.directory(name))

@@ -17,9 +17,9 @@ REGISTERS = ("register/a", "register/b")
 
 
 class Notes:
-    """A client's notes, in a file that is read while it grows.
+    """A client's history, in a file that may be read while it grows.
 
-    All hosts are on one machine, so that one clock orders what they note.
+    All test hosts share one system clock, so their timestamps are comparable.
     """
 
     def __init__(self, path: Path, client: str) -> None:
@@ -33,7 +33,7 @@ class Notes:
         self._file.write(json.dumps(line) + "\n")
 
     def call(self, kind: str, **details: Any) -> int:
-        """Note that a request begins; return its number."""
+        """Record the start of a request, and return the request's number."""
         self._calls += 1
         self.note("call", call=self._calls, kind=kind, **details)
         return self._calls
@@ -41,7 +41,7 @@ class Notes:
 
 @frozen
 class Note:
-    """A line."""
+    """One line of a history."""
 
     at: float
     client: str
@@ -51,7 +51,7 @@ class Note:
 
 @frozen
 class Change:
-    """A change that a watch told."""
+    """A change that a watch delivered."""
 
     revision: int
     key: str
@@ -60,7 +60,7 @@ class Change:
 
 @frozen
 class Held:
-    """A time in which a client was sure to hold a lock, by what `is_held` said."""
+    """An interval during which `is_held` reported that a client held the lock."""
 
     client: str
     fencing: int
@@ -70,17 +70,18 @@ class Held:
 
 @frozen
 class History:
-    """What all clients saw.
+    """The combined observations of all clients.
 
     Attributes:
-        registers: Reads, writes and comparisons, for `kvstore.testing.Registers`.
-        added: Acknowledged additions to the list, and when they were.
-        unsure: Additions that may have happened.
-        final: The list in the end.
-        held: Who held the lock, and when.
-        watches: What each watch told.
-        lost_watches: Which clients were told that they had missed changes.
-        writes: When each write that was acknowledged began, and when its answer came.
+
+        registers: Reads, writes and compare-and-sets, for `kvstore.testing.Registers`.
+        added: Acknowledged additions to the list, with their times.
+        unsure: Additions whose outcome is unknown.
+        final: The final contents of the list.
+        held: The lock's holders and their intervals.
+        watches: The changes that each watch delivered.
+        lost_watches: The clients that were notified that they had missed changes.
+        writes: The start and response times of each acknowledged write.
         orders: The numbers of one session's writes, in the order in which they were applied.
         expired_leases: For each client that renewed its leases in time, how many expired.
     """
@@ -98,7 +99,7 @@ class History:
 
 
 def read_notes(folder: Path) -> Iterator[Note]:
-    """Return the notes of all clients; a last line that is cut off is left out."""
+    """Yield the records of all clients, skipping any truncated last line."""
     for path in sorted(folder.glob("*.notes")):
         for text in path.read_text().splitlines(keepends=True):
             if text.endswith("\n"):

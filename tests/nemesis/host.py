@@ -20,7 +20,7 @@ from tests.nemesis.stores import Store
 
 
 def main() -> None:
-    """Run until SIGTERM; a server whose disk failed ends, for its supervisor to start it again."""
+    """Run until SIGTERM. A server whose disk failed exits, so that its supervisor restarts it."""
     parser = argparse.ArgumentParser()
     add = parser.add_argument
     add("kind", choices=("node", "etcd", "zookeeper", "command"))
@@ -81,7 +81,7 @@ async def open_node(options: argparse.Namespace) -> AsyncIterator[Store]:
 
 @asynccontextmanager
 async def open_etcd(options: argparse.Namespace) -> AsyncIterator[Store]:
-    """Use servers of etcd's interface."""
+    """Connect to etcd servers."""
     from tests.nemesis.etcd_store import EtcdStore  # noqa: PLC0415
 
     yield EtcdStore(options.join.split(","))
@@ -89,7 +89,7 @@ async def open_etcd(options: argparse.Namespace) -> AsyncIterator[Store]:
 
 @asynccontextmanager
 async def open_zookeeper(options: argparse.Namespace) -> AsyncIterator[Store]:
-    """Use servers of ZooKeeper's protocol."""
+    """Connect to ZooKeeper servers."""
     from tests.nemesis.zookeeper_order import write_in_order  # noqa: PLC0415
     from tests.nemesis.zookeeper_store import ZookeeperStore  # noqa: PLC0415
 

@@ -17,7 +17,7 @@ PROGRAMS = ("ip", "nft", "nsenter")
 
 
 def missing() -> str:
-    """Return why this machine can't have test hosts, or nothing."""
+    """Return the reason why test hosts are unavailable on this system, or "" if they work."""
     lacks = [name for name in PROGRAMS if shutil.which(name) is None]
     if lacks:
         return f"{', '.join(lacks)} not found: install iproute2, nftables and util-linux"
@@ -40,13 +40,15 @@ def _run(*words: str, text: str | None = None) -> str:
 
 
 class Hosts:
-    """Some hosts, and the state of their network.
+    """A set of test hosts and the state of their network.
 
     Args:
-        names: Their names.
-        tag: Begins the names of all namespaces: runs beside each other need different ones.
+
+        names: The hosts' names.
+        tag: The prefix of all namespace names. Concurrent runs need different tags.
 
     Attributes:
+
         address: The address of each host.
     """
 
@@ -74,25 +76,25 @@ class Hosts:
         _run("nsenter", f"--net=/run/netns/{self._tag}-switch", *words)
 
     def inside(self, name: str) -> list[str]:
-        """Return the words before a command that runs on a host."""
+        """Return the command prefix that runs a command on a host."""
         return ["nsenter", f"--net=/run/netns/{self._tag}-{name}"]
 
     def cut(self, pairs: Iterable[tuple[str, str]]) -> None:
-        """Drop what the first of each pair sends to the second."""
+        """Drop the traffic from the first host of each pair to the second."""
         self._cuts |= {(one, other) for one, other in pairs if one != other}
         self._apply()
 
     def part(self, one: Collection[str], others: Collection[str]) -> None:
-        """Drop all between two groups, in both directions."""
+        """Drop all traffic between two groups, in both directions."""
         self.cut([*product(one, others), *product(others, one)])
 
     def lose(self, percent: int, names: Iterable[str]) -> None:
-        """Drop so many percent of what comes to some hosts."""
+        """Drop `percent` percent of the packets that arrive at the named hosts."""
         self._loss.update(dict.fromkeys(names, percent))
         self._apply()
 
     def heal(self) -> None:
-        """Let everything through again."""
+        """Remove all network faults."""
         self._cuts.clear()
         self._loss.clear()
         self._apply()
@@ -110,7 +112,7 @@ class Hosts:
             _run(*self.inside(name), "nft", "-f", "-", text=text)
 
     def close(self) -> None:
-        """Remove the hosts, and end what still runs there."""
+        """Kill the hosts' remaining processes, and remove the hosts."""
         for space in _run("ip", "netns", "list").split():
             if space.startswith(f"{self._tag}-"):
                 for pid in _run("ip", "netns", "pids", space).split():

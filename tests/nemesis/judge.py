@@ -19,12 +19,13 @@ from tests.nemesis.history import REGISTERS, Change, Held, History, Note
 
 
 def gather(notes: Sequence[Note], final: Sequence[str], read: float = inf) -> History:
-    """Return the history that notes describe.
+    """Build a `History` from the clients' records.
 
     Args:
-        notes: What all clients wrote down.
-        final: The keys that were added, as the store has them in the end.
-        read: When `final` was read: what was answered later may be missing in it.
+
+        notes: The records of all clients.
+        final: The added keys that the store contains at the end.
+        read: The time at which `final` was read. Additions acknowledged later may be missing.
     """
     answers = {
         (note.client, note.details["call"]): note
@@ -70,7 +71,7 @@ def gather(notes: Sequence[Note], final: Sequence[str], read: float = inf) -> Hi
 
 
 def _operation(note: Note, answer: Note | None) -> Operation:
-    """Return a call of a register with its answer."""
+    """Return a register operation, built from its call record and response record."""
     details = note.details
     key, value = details["key"], details.get("value")
     request: Read | Write | CompareAndSet = Read(key)
@@ -86,7 +87,7 @@ def _operation(note: Note, answer: Note | None) -> Operation:
 
 
 def _holdings(notes: Sequence[Note]) -> Iterator[Held]:
-    """Return when each holder of the lock was sure to hold it."""
+    """Yield the interval during which each holder was certain that it held the lock."""
     said: dict[tuple[str, int], list[Note]] = {}
     for note in notes:
         if note.what == "held" and note.details["fencing"]:
@@ -98,7 +99,7 @@ def _holdings(notes: Sequence[Note]) -> Iterator[Held]:
 
 
 def judge(history: History) -> list[str]:
-    """Return what no correct store would have shown, in plain words."""
+    """Return a description of each consistency violation in `history`."""
     return [
         *_registers(history),
         *_elements(history),

@@ -26,14 +26,15 @@ LASTING, PEACE = 6.0, 2.0
 
 @frozen
 class Row:
-    """What a fault did.
+    """The effects of one fault.
 
     Attributes:
-        fault: Its name.
-        done: What was done, in words.
-        gap: The longest time in which nobody could write, from its begin to the next peace.
-        first: Seconds from its end to the first answer to a write that began after it.
-        ended: Processes that had ended by themselves.
+
+        fault: The fault's name.
+        done: A description of the injected fault.
+        gap: The longest time without an acknowledged write, from injection until recovery.
+        first: Seconds from healing until a write that started afterwards was acknowledged.
+        ended: The hosts on which a process exited without being killed.
     """
 
     fault: str
@@ -49,16 +50,16 @@ class Row:
 
 
 class NeverWritten(Exception):
-    """The cluster could not be written again."""
+    """The cluster acknowledged no write before the timeout."""
 
 
 def writes(folder: Path) -> list[tuple[float, float]]:
-    """Return when each write began, and when its answer came."""
+    """Return the start and response times of each acknowledged write."""
     return list(gather(list(read_notes(folder)), ()).writes)
 
 
 def wait_for_write(cluster: Cluster, since: float) -> float:
-    """Return when the first answer came to a write that began after `since`."""
+    """Wait for a write that started after `since` to be acknowledged, and return that time."""
     until = time.monotonic() + PATIENCE
     while time.monotonic() < until:
         if answered := [at for began, at in writes(cluster.folder) if began > since]:
@@ -68,7 +69,7 @@ def wait_for_write(cluster: Cluster, since: float) -> float:
 
 
 def suffer(cluster: Cluster, name: str, rng: Random, lasting: float) -> Row:
-    """Let one fault happen, and return what it did."""
+    """Inject one fault for `lasting` seconds, and return its effects."""
     begin = time.monotonic()
     with FAULTS[name](cluster, rng) as done:
         time.sleep(lasting)
@@ -89,7 +90,7 @@ def run(
     lasting: float = LASTING,
     tag: str = "shoal-node",
 ) -> tuple[list[Row], History]:
-    """Run a cluster through faults; print a row for each, and return what clients saw."""
+    """Inject the faults in order, print a row for each, and return the rows and the history."""
     rng = Random(seed)
     folder = Path(tempfile.mkdtemp(prefix="nemesis-"))
     print(f"seed {seed}; notes and logs: {folder}", flush=True)

@@ -10,40 +10,40 @@ from tests.nemesis.history import Change
 
 
 class Unsure(Exception):
-    """A write may have happened, or may still."""
+    """The outcome is unknown: the write may have been applied, or may be applied later."""
 
 
 class Nothing(Exception):
-    """Nothing happened."""
+    """The request failed and had no effect."""
 
 
 class WatchLost(Exception):
-    """A watch can't go on where it was."""
+    """A watch cannot resume from its last position."""
 
 
 class Held(Protocol):
-    """A lock that a client has."""
+    """A lock that a client holds."""
 
     @property
     def is_held(self) -> bool:
-        """Whether it is still held."""
+        """Whether the lock is still held."""
 
     @property
     def fencing(self) -> int:
-        """A number that grows from holder to holder."""
+        """The fencing token, which increases with each holder."""
 
 
 class Store(Protocol):
-    """A store. Every call raises `Nothing`, and one that writes `Unsure`."""
+    """A store interface. Any call may raise `Nothing`, and a write may also raise `Unsure`."""
 
     async def get(self, key: str) -> tuple[str, int] | None:
         """Return a key's value, and its revision."""
 
     async def put(self, key: str, value: str, revision: int | None = None) -> bool:
-        """Write a key, if it has this revision (0: if it is absent); return whether it had."""
+        """Write a key if it has `revision` (0 for absent); return whether it was written."""
 
     def lock(self, name: str, ttl: float) -> AbstractAsyncContextManager[Held]:
-        """Hold a lock during a block, which is cancelled if it is lost."""
+        """Hold a lock during a block. The block is cancelled if the lock is lost."""
 
     def watch(self, prefix: str) -> AsyncIterator[Change]:
-        """Return all changes of some keys, in order."""
+        """Yield all changes under `prefix`, in order."""

@@ -27,7 +27,7 @@ PATIENCE, SESSION = 5.0, 4.0
 
 @frozen
 class _Place:
-    """A place at a lock: an ephemeral node."""
+    """A position in a lock's queue, represented by an ephemeral node."""
 
     client: Any
     fencing: int
@@ -38,13 +38,13 @@ class _Place:
 
 
 class ZookeeperStore:
-    """A ZooKeeper with these addresses for clients."""
+    """A ZooKeeper client for the given addresses."""
 
     def __init__(self, addresses: list[str]) -> None:
         self._client = KazooClient(",".join(addresses), timeout=SESSION, randomize_hosts=False)
 
     async def start(self) -> None:
-        """Connect, and create the nodes that hold others."""
+        """Connect, and create the parent nodes."""
         await asyncio.to_thread(self._client.start, 60)
         for path in ("/register", "/added", "/lock"):
             with suppress(KazooException):
@@ -94,7 +94,7 @@ class ZookeeperStore:
 
     @asynccontextmanager
     async def lock(self, name: str, ttl: float) -> AsyncIterator[Held]:
-        """See `Store`: whose node is the first below the lock's holds it."""
+        """See `Store`. The client that owns the lock node's first child holds the lock."""
         create, lists = self._client.create_async, self._client.get_children_async
         path = await self._ask(create, f"/{name}/n-", b"", None, True, True)
         try:
@@ -110,6 +110,6 @@ class ZookeeperStore:
                 await self._ask(self._client.delete_async, path)
 
     async def watch(self, prefix: str) -> AsyncIterator[Change]:
-        """Return nothing: ZooKeeper's watches don't tell each change."""
+        """Never yield, because ZooKeeper's watches do not report every change."""
         await asyncio.Event().wait()
         yield Change(0, "", None)

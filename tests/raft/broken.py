@@ -56,7 +56,7 @@ Test: TypeAlias = Callable[[], object]
 
 
 def broken(node: ast.AST) -> Iterator[ast.AST]:
-    """Yield what may stand in place of a node, if it is a place that can be broken."""
+    """Yield the mutations of an AST node, if it has any."""
     match node:
         case ast.BoolOp(op, values):
             for i in range(len(values)):
@@ -83,7 +83,7 @@ def broken(node: ast.AST) -> Iterator[ast.AST]:
 
 
 def places(node: ast.AST) -> Iterator[tuple[ast.AST, ast.AST, Callable[[Any], None]]]:
-    """Yield all below a node: what it is, where it is, and what puts something else there."""
+    """Yield each descendant of a node, with its location and a function that replaces it."""
     for field, value in ast.iter_fields(node):
         inside = value if isinstance(value, list) else [value]
         for i, child in enumerate(inside):
@@ -120,7 +120,7 @@ def functions(module: ModuleType) -> Iterator[FunctionType]:
 
 
 def quick_tests() -> Iterator[Test]:
-    """Yield the tests of rules; those that need a fixture other than a seed will not pass."""
+    """Yield the tests of protocol rules. Tests that need a fixture other than `seed` will fail."""
     for info in walk_packages(tests.raft.__path__, "tests.raft."):
         if info.name.split(".")[2] not in ABOUT_RULES or ".test_" not in info.name:
             continue
@@ -143,7 +143,7 @@ def passes(test: Test, seconds: float) -> bool:
 
 
 def reach(files: list[str]) -> dict[tuple[str, int], list[Test]]:
-    """Return which tests run each line of some files, the quickest first."""
+    """Return the tests that execute each line of `files`, fastest first."""
     coverage = Coverage(data_file=None, include=files, config_file=False)
     taken: dict[str, tuple[float, Test]] = {}
     for number, test in enumerate(quick_tests()):
@@ -163,7 +163,7 @@ def reach(files: list[str]) -> dict[tuple[str, int], list[Test]]:
 
 
 def is_noticed(module: ModuleType, code: CodeType, suite: list[Test]) -> bool:
-    """Return whether a test fails, in a child process, where a module has other code."""
+    """Return whether a test in `suite` fails in a child process with the mutated `code`."""
     if (child := os.fork()) == 0:
         resource.setrlimit(resource.RLIMIT_AS, (MEMORY, MEMORY))
         changed = {each.co_qualname: each for each in codes(code)}
@@ -175,7 +175,7 @@ def is_noticed(module: ModuleType, code: CodeType, suite: list[Test]) -> bool:
 
 
 def survivors(module: ModuleType, reached: dict[tuple[str, int], list[Test]]) -> Iterator[str]:
-    """Yield each change that no test notices."""
+    """Yield each mutation that no test detects."""
     file, tree = module.__file__ or "", ast.parse(inspect.getsource(module))
     definitions = (each for each in tree.body if isinstance(each, ast.ClassDef | ast.FunctionDef))
     for node, at, put in [place for each in definitions for place in places(each)]:
@@ -192,7 +192,7 @@ def survivors(module: ModuleType, reached: dict[tuple[str, int], list[Test]]) ->
 
 
 def main() -> None:
-    """Read the command line, and print what survives."""
+    """Parse the command line, and print the surviving mutations."""
     parser = argparse.ArgumentParser(prog="python -m tests.raft.broken", description=__doc__)
     parser.add_argument("modules", nargs="+", type=import_module, help="such as raft.server.log")
     modules: list[ModuleType] = parser.parse_args().modules

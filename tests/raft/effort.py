@@ -9,7 +9,7 @@ from types import FrameType
 
 
 def calls_of(work: Callable[[], object]) -> int:
-    """Return how many functions a piece of work calls, those written in C too."""
+    """Return the number of function calls that `work()` makes, including calls of C functions."""
     count = 0
 
     def note(frame: FrameType, event: str, arg: object) -> None:  # as it is called
@@ -26,7 +26,7 @@ def calls_of(work: Callable[[], object]) -> int:
 
 
 def peak_of(work: Callable[[], object]) -> int:
-    """Return how many bytes a piece of work needs at most at one time, its result included."""
+    """Return the peak bytes that `work()` allocates, including its result."""
     tracemalloc.start()
     try:
         result = work()

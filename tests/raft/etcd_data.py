@@ -19,14 +19,15 @@ ARGUMENT = re.compile(r"(\w[\w-]*)(?:=(\([^)]*\)|\S+))?")
 
 @attrs.frozen
 class Case:
-    """One case of a file.
+    """One test case in a file.
 
     Attributes:
-        line: Where its command stands, from 1.
+
+        line: The command's line number, starting at 1.
         command: The first word.
-        arguments: Values by key, each a list; of a flag, an empty one.
+        arguments: Key -> list of values. A flag has an empty list.
         input: The lines between the command and the dashes.
-        expected: The output, with its line ends.
+        expected: The expected output, including newlines.
     """
 
     line: int

@@ -48,22 +48,23 @@ Disk: TypeAlias = tuple[int, str | None, int, bool, tuple[Entry, ...]]
 
 @frozen(kw_only=True)
 class Scope:
-    """Where the servers begin, and how much may happen.
+    """The initial state of a search and the limits on its events.
 
     Attributes:
-        disks: What each server starts with, by name.
-        campaigns: How often each campaigns, by name.
-        crashes: How often each server crashes, by name; it restarts immediately.
+
+        disks: Each server's initial stored state, by name.
+        campaigns: How many times each server campaigns, by name.
+        crashes: How many times each server crashes, by name; it restarts immediately.
         proposals: How many commands are proposed, each to a leader.
-        heartbeats: How often a leader sends a round of heartbeats.
-        reads: How many reads a leader begins, at most one.
-        copies: How many messages arrive twice.
+        heartbeats: How many rounds of heartbeats a leader sends.
+        reads: How many reads a leader starts, at most one.
+        copies: How many messages are duplicated.
         slow: Servers whose disk syncs are separate steps; other disks sync immediately.
-        lost: Kinds of messages that never arrive.
-        cut: Pairs of servers, sender first, between whom nothing arrives.
-        forgetful: Whether what is of a term before its receiver's durable one never arrives
-            either: in a server without bugs it changes nothing there.
-        config: For all servers.
+        lost: The message types that are always dropped.
+        cut: The (sender, receiver) pairs between which all messages are dropped.
+        forgetful: Whether to drop messages whose term is below the receiver's durable term. Such
+            messages do not change a correct server's state.
+        config: The configuration of all servers.
     """
 
     disks: dict[str, Stored]
@@ -82,16 +83,17 @@ class Scope:
 
 @frozen
 class Found:
-    """What a search came to.
+    """The result of a search.
 
     Attributes:
-        states: How many states of the whole were seen.
-        machine_states: How many of single machines.
-        steps: How many things happened, leading to new states or known ones.
-        seconds: How long it took.
-        complete: Whether everything that can happen was seen.
-        broken: The rule that was broken, or "".
-        path: What happened until then.
+
+        states: The number of cluster states visited.
+        machine_states: The number of distinct states of individual servers.
+        steps: The number of transitions, including those that led to known states.
+        seconds: The duration of the search.
+        complete: Whether every reachable state was visited.
+        broken: The violated rule, or "".
+        path: The events that led to the violation.
     """
 
     states: int
@@ -104,11 +106,11 @@ class Found:
 
 
 class Broken(AssertionError):
-    """A rule was broken."""
+    """A safety rule was violated."""
 
 
 class Table:
-    """Values by number, so that states are small tuples of numbers."""
+    """Interns values as numbers, so that states are small tuples of numbers."""
 
     def __init__(self) -> None:
         self._numbers: dict[Any, int] = {}
@@ -125,18 +127,19 @@ class Table:
 
 @frozen
 class Step:
-    """What an input does to a machine: its next state, and all that comes out.
+    """The result of one input to a server: its next state and its outputs.
 
     Attributes:
-        machine: Number of the machine's next state.
-        messages: Numbers of what it sends.
-        writes: Numbers of what it has written.
-        applied: The entries that it delivers.
+
+        machine: The number of the server's next state.
+        messages: The numbers of the messages that the server sends.
+        writes: The numbers of the server's disk writes.
+        applied: The committed entries that the server delivers.
         reads: Indexes at which reads may proceed.
-        role: What it does then.
-        term: Its term then.
-        commit: Its commit index then.
-        log: Its entries then.
+        role: The server's role afterwards.
+        term: The server's term afterwards.
+        commit: The server's commit index afterwards.
+        log: The server's entries afterwards.
     """
 
     machine: int
@@ -151,7 +154,7 @@ class Step:
 
 
 class Machines:
-    """All states of machines that were met, and what each input did to them."""
+    """A cache of all server states encountered, and of each input's effect on them."""
 
     def __init__(self, config: Config) -> None:
         self._config = config
@@ -176,7 +179,7 @@ class Machines:
         return step
 
     def input(self, machine: int, what: str, arg: int = 0) -> Step | None:
-        """Return what an input does; None if it is refused."""
+        """Return the step that an input causes, or None if the server rejects the input."""
         key = (machine, what, arg)
         if key not in self._steps:
             self._steps[key] = self._input(pickle.loads(self.states.values[machine]), what, arg)
@@ -203,7 +206,7 @@ class Machines:
         return self._settle(machine)
 
     def _settle(self, machine: Raft) -> Step:
-        """Return the state of a machine, and what came out of it."""
+        """Drain a server's outputs, and return them with its state as a `Step`."""
         outputs = drain(machine)
         machine.check_invariants()
         log = tuple(machine.entries(machine.first_index, machine.last_index))
@@ -240,7 +243,7 @@ def _hard_state(state: HardState) -> tuple[int, str | None, int, bool]:
 
 
 def fingerprint(machine: Raft) -> Any:
-    """Return all that a machine remembers, as a value."""
+    """Return a server's state as a hashable value."""
     return _value(machine, {})
 
 
@@ -268,7 +271,7 @@ def _value(found: Any, seen: dict[int, int]) -> Any:
 
 
 def _make_relative(values: dict[str, Any]) -> None:
-    """Count writes from the last one that was polled."""
+    """Make write sequence numbers relative to the last polled write."""
     last = values["_seq"]
     for name in _NUMBERS:
         number = values[name]
@@ -288,16 +291,17 @@ def _names(found: Any) -> tuple[str, ...]:
 
 @frozen(cache_hash=True)
 class State:
-    """One state of the whole: numbers and small tuples only.
+    """One cluster state, consisting only of numbers and small tuples.
 
     Attributes:
-        machines: Of each server, by position.
-        disks: Of each server.
-        writes: Of each server, what is on its way to the disk, oldest first.
-        network: What was sent and not delivered, in order of numbers.
-        left: What may still happen: campaigns and crashes of each, and the counts of the scope.
+
+        machines: Each server's state, by position.
+        disks: Each server's durable state.
+        writes: Each server's unsynced writes, oldest first.
+        network: The messages in flight, sorted by number.
+        left: The remaining budgets: each server's campaigns and crashes, then the scope's counts.
         leaders: The leader of each term so far.
-        committed: What was ever committed: the term of each index.
+        committed: The term of each index that has ever been committed.
         floor: The minimum valid read index; -1 if no read has begun.
     """
 
@@ -315,7 +319,7 @@ _FIELDS = tuple(attribute.name for attribute in fields(State))
 
 
 class Search:
-    """All that can happen within a scope."""
+    """A search of all reachable states within a scope."""
 
     def __init__(self, scope: Scope) -> None:
         self._scope = scope
@@ -327,7 +331,7 @@ class Search:
         self.steps = 0
 
     def run(self, *, states_max: int = 10**9, seconds_max: float = 1e9) -> Found:
-        """Search, until everything was seen, a rule is broken or there is no more room."""
+        """Search until all states are visited, a rule is violated or a limit is reached."""
         begin = time.perf_counter()
         state = self._first()
         parents: dict[State, tuple[State, str] | None] = {state: None}
@@ -376,7 +380,7 @@ class Search:
         return state
 
     def _successors(self, state: State) -> Iterator[tuple[str, State]]:
-        """Return each thing that can happen, and the state after it."""
+        """Yield each possible event and the state after it."""
         yield from self._deliveries(state)
         count = len(self._names)
         for at in range(count):
@@ -410,14 +414,14 @@ class Search:
                 yield self._doing, self._after(_spend(state, copies), at, step)
 
     def _lead(self, state: State, at: int) -> Iterator[tuple[str, State]]:
-        """Let a leader do what leaders do."""
+        """Yield a leader's proposal, heartbeat and read steps, within their budgets."""
         count = 2 * len(self._names)
         for offset, what in enumerate(("propose", "heartbeat", "read")):
             if state.left[count + offset]:
                 yield from self._do(state, at, what, count + offset)
 
     def _do(self, state: State, at: int, what: str, budget: int) -> Iterator[tuple[str, State]]:
-        """Give a machine an input that was allowed for."""
+        """Pass an input to a server, and charge it to the budget at position `budget`."""
         self._doing = f"{self._names[at]} {what}"
         step = self._machines.input(state.machines[at], what)
         if step is None:
@@ -511,7 +515,7 @@ class Search:
 
     @staticmethod
     def _is_newest(term: int, leaders: tuple[tuple[int, str], ...]) -> bool:
-        """Return whether no later term has a leader: what that one committed is not meant."""
+        """Return whether no later term has a leader, whose commits this leader might lack."""
         return all(other <= term for other, _ in leaders)
 
 
@@ -533,7 +537,7 @@ def _replace(state: State, at: int, *, disk: int, writes: tuple[int, ...]) -> St
 
 
 def _path(parents: dict[State, tuple[State, str] | None], state: State) -> tuple[str, ...]:
-    """Return what led to a state."""
+    """Return the events that led to a state."""
     told: list[str] = []
     while (step := parents[state]) is not None:
         state, what = step

@@ -21,7 +21,7 @@ def plain(host, stored, rng, now):
 
 
 class Hosts:
-    """Attributes: `counts` has the frames, messages and syncs; `outputs` all else, by host."""
+    """Three hosts. `counts` counts frames, messages and syncs; `outputs` has other outputs."""
 
     def __init__(self, count, make=plain, **options):
         self.names = [f"group {number}" for number in range(count)]
@@ -61,7 +61,7 @@ class Hosts:
                 self.outputs[host].append(output)
 
     def run(self, seconds):
-        """Let time pass, and return what was counted meanwhile."""
+        """Advance time by `seconds`, and return the counts for that interval."""
         self.counts = Counter()
         end = self.now + seconds
         while True:

@@ -29,7 +29,7 @@ ENTRIES = (AppendEntries, AppendEntriesResponse, Heartbeat, HeartbeatResponse)
 
 
 def new(*names: str) -> dict[str, Stored]:
-    """Return the disks of a cluster that was just founded."""
+    """Return the disks of a newly bootstrapped cluster."""
     return dict.fromkeys(names, founded(voters(*names)))
 
 
@@ -137,7 +137,7 @@ SCOPES: dict[str, Scope] = {
 
 
 def describe(name: str, found: Found) -> str:
-    """Return what a search came to, in a line, and the path to what is broken."""
+    """Return a one-line summary of a search, followed by the path to any violation."""
     extent = "complete" if found.complete else "not complete"
     line = (
         f"{name}: {found.states:,} states of {found.machine_states:,} machine states,"
@@ -147,7 +147,7 @@ def describe(name: str, found: Found) -> str:
 
 
 def main() -> int:
-    """Read the command line, search, and return how many scopes are broken."""
+    """Run the selected searches, and return the number of scopes with a violation."""
     parser = argparse.ArgumentParser(prog="python -m tests.raft.scopes", description=__doc__)
     parser.add_argument("names", nargs="*", help="of scopes; all if none is given")
     parser.add_argument("--seconds", type=float, default=60.0, help="for each scope")

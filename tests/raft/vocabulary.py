@@ -33,7 +33,7 @@ Wanted = TypeVar("Wanted")
 
 
 def drain(machine: Raft) -> list[Output]:
-    """Return all that a machine has put out."""
+    """Return all of a server's pending outputs."""
     outputs: list[Output] = []
     while (output := machine.poll()) is not None:
         outputs.append(output)
@@ -61,7 +61,7 @@ def answer(messages: Iterable[Message]) -> tuple[int, bool, Refusal]:
 
 
 def entries(*terms: int, first: int = 1) -> Entries:
-    """Return entries of the given terms, with payloads that tell them apart."""
+    """Return entries with the given terms and distinct payloads."""
     return Entries.of(
         Entry(term, index, b"%d/%d" % (term, index)) for index, term in enumerate(terms, first)
     )
@@ -77,7 +77,7 @@ def founding(configuration: Configuration) -> Entry:
 
 
 class Disk:
-    """What is durable of one server; obeys `Persist`s."""
+    """One server's durable state, which is updated from `Persist` outputs."""
 
     def __init__(self, stored: Stored | None = None) -> None:
         stored = stored or Stored()
@@ -106,15 +106,16 @@ class Disk:
 
 
 class Servers:
-    """Some servers, the messages between them, and what each has applied.
+    """A set of servers, their in-flight messages and their applied commands.
 
     Attributes:
-        now: The time of all servers, seconds.
-        network: Messages on their way, oldest first.
+
+        now: The current time of all servers, in seconds.
+        network: The messages in flight, oldest first.
         events: Each server's outputs other than messages and writes.
-        applied: The commands that each server was handed, with their indexes.
+        applied: The commands that each server has applied, with their indexes.
         cut: Pairs (from, to) between which messages are lost.
-        slow: Servers whose disks don't report until `sync`.
+        slow: Servers whose writes are not acknowledged until `sync` is called.
     """
 
     def __init__(
@@ -159,7 +160,7 @@ class Servers:
         return machine
 
     def adopt(self, machine: Raft) -> None:
-        """Take a machine in that was made elsewhere."""
+        """Add a server that was created elsewhere."""
         name = machine.id
         stored = Stored(entries=Entries.of(machine.entries(1, machine.last_index)))
         self.machines[name] = machine
@@ -174,7 +175,7 @@ class Servers:
     # --- outputs
 
     def pump(self, *names: str) -> None:
-        """Take what servers put out: messages to the network, writes to the disk."""
+        """Process the servers' outputs: queue messages on the network and pass writes to disks."""
         for name in names or self.machines:
             machine = self.machines[name]
             while (output := machine.poll()) is not None:
@@ -212,7 +213,7 @@ class Servers:
     # --- messages and time
 
     def deliver(self, keep: Callable[[Message], bool] = lambda _: True) -> None:
-        """Deliver messages, and those that they cause, until all is quiet."""
+        """Deliver messages, including resulting messages, until none remain."""
         self.pump()
         for _ in range(100_000):
             if not self.network:
@@ -224,7 +225,7 @@ class Servers:
         raise AssertionError("the servers never fall silent")
 
     def advance(self, seconds: float, *, deliver: bool = True) -> None:
-        """Let time pass; timers fire and messages arrive immediately."""
+        """Advance time; timers fire and messages arrive immediately."""
         end = self.now + seconds
         self.pump()
         while True:
@@ -282,7 +283,7 @@ class Servers:
 
 
 def founded(configuration: Configuration) -> Stored:
-    """Return the disk of a server that knows that its cluster is bootstrapped."""
+    """Return the stored state of a server that has committed the bootstrap entry."""
     return Stored(
         hard_state=HardState(1, None, 1), entries=Entries.of([founding(configuration)]), applied=1
     )
@@ -325,7 +326,7 @@ def machine(
 
 
 def remembered(machine: Raft) -> int:
-    """Return how much memory a machine holds, directly or not, in bytes."""
+    """Return the bytes of memory reachable from a server."""
     found: dict[int, object] = {}
     todo: list[object] = [machine]
     while todo:
@@ -337,7 +338,7 @@ def remembered(machine: Raft) -> int:
 
 
 def persist_all(machine: Raft, now: float = 0.0) -> list[Output]:
-    """Drain a machine and report all its writes, again and again; return all outputs."""
+    """Drain a server and acknowledge its writes until it is idle; return all outputs."""
     outputs: list[Output] = []
     while found := drain(machine):
         outputs += found
@@ -348,7 +349,7 @@ def persist_all(machine: Raft, now: float = 0.0) -> list[Output]:
 
 
 def led(*names: str, **options: object) -> Servers:
-    """Return servers whose leader is a."""
+    """Return servers whose leader is `a`."""
     servers = Servers(*(names or THREE), **options)  # type: ignore[arg-type]
     servers.elect("a")
     return servers

@@ -69,7 +69,7 @@ ALIVE, LEAVING, LEFT, FAILED = Status.ALIVE, Status.LEAVING, Status.LEFT, Status
 
 
 def address(name: str) -> Address:
-    """Return where a member lives: `a` at 10.0.0.1 .. `z` at 10.0.0.26, `n300` at 10.1.1.44."""
+    """Return a member's address: `a` is 10.0.0.1, `z` is 10.0.0.26, and `n300` is 10.1.1.44."""
     if not name[1:].isdigit():
         return f"10.0.0.{ord(name[0]) - 96}", 7946
     number = int(name[1:])
@@ -95,14 +95,15 @@ def machine(
     """Return a member.
 
     Args:
-        name: Its name.
-        knows: Names of members that memberlist told it of.
-        tags: How it describes itself.
-        seed: Of its rng.
-        now: When it starts.
-        fresh: Whether what it put out so far still waits to be polled.
+
+        name: The member's name.
+        knows: The names of the members that memberlist has reported as joined.
+        tags: The member's tags.
+        seed: The seed of its rng.
+        now: The start time.
+        fresh: Whether to leave the initial outputs unpolled.
         options: Other arguments of `SerfEvents`.
-        changes: Fields of its configuration.
+        changes: Configuration fields.
     """
     made = SerfEvents(
         name,
@@ -129,7 +130,7 @@ def joins(
     versions: bytes = VERSIONS,
     **tags: str,
 ) -> None:
-    """Have memberlist tell that a member is alive."""
+    """Report a member as joined, as memberlist would."""
     made.member_joined(name, at or address(name), meta(**tags), versions, now)
 
 
@@ -146,7 +147,7 @@ def member(
 
 
 def changed(change: Change, *members: Member) -> MembersChanged:
-    """Return the event that something happened to members."""
+    """Return a membership change event."""
     return MembersChanged(change, members)
 
 
@@ -193,17 +194,17 @@ def query(
 
 
 def answer(to: Query, source: str, payload: bytes = b"", *, flags: int = 0) -> QueryResponse:
-    """Return an answer to a query."""
+    """Return a response to a query."""
     return QueryResponse(to.ltime, to.id, source, flags, payload)
 
 
 def ack(to: Query, source: str) -> QueryResponse:
-    """Return the word that a query arrived."""
+    """Return an acknowledgement of a query."""
     return answer(to, source, flags=1)
 
 
 def relay(to: str, message: Message, *, at: Address | None = None) -> Relay:
-    """Return an answer to be passed on."""
+    """Return a relay message that wraps a response."""
     return Relay(at or address(to or "a"), to, encode(message))
 
 
@@ -242,7 +243,7 @@ def decode(payload: bytes) -> Message:
 
 
 def state(made: SerfEvents) -> PushPull:
-    """Return what a member tells in a push/pull."""
+    """Return a member's decoded push/pull state."""
     return decode_state(
         made.state(), size_max=1 << 24, members_max=1 << 20, events_size_max=1 << 24
     )
@@ -267,7 +268,7 @@ class Sent:
 
 
 def hears(made: SerfEvents, *messages: Message, source: str = "b", now: float = 0.0) -> None:
-    """Give messages that arrive."""
+    """Deliver messages from `source`."""
     for message in messages:
         made.receive(encode(message), address(source), now)
 
@@ -275,12 +276,12 @@ def hears(made: SerfEvents, *messages: Message, source: str = "b", now: float = 
 def merges(
     made: SerfEvents, told: PushPull, *, now: float = 0.0, join: bool = False, source: str = "b"
 ) -> None:
-    """Give another member's part of a push/pull."""
+    """Merge another member's push/pull state."""
     made.merge(encode_state(told), now, join=join, source=address(source))
 
 
 def drain(made: SerfEvents) -> list[Any]:
-    """Return what a machine put out, messages decoded."""
+    """Return all pending outputs, with messages decoded."""
     outputs: list[Any] = []
     while (output := made.poll()) is not None:
         outputs.append(readable(output))
@@ -288,7 +289,7 @@ def drain(made: SerfEvents) -> list[Any]:
 
 
 def readable(output: Output) -> Any:
-    """Return an output with the message inside it."""
+    """Convert a broadcast to `Told` and a reply to `Sent`; return other outputs unchanged."""
     match output:
         case Broadcast(payload=payload):
             return Told(decode(payload))
@@ -304,7 +305,7 @@ def only(outputs: Iterable[Any], *kinds: type) -> list[Any]:
 
 
 def wait(made: SerfEvents, until: float) -> list[Any]:
-    """Let time pass, and return what was put out meanwhile."""
+    """Advance time to `until`, and return the resulting outputs."""
     outputs = []
     while (at := made.next_timeout()) is not None and at <= until:
         made.handle_timeout(at)

@@ -42,7 +42,8 @@ class Browser:
     """One page in a browser.
 
     Attributes:
-        errors: What the page's script did not catch.
+
+        errors: The page's uncaught JavaScript exceptions.
     """
 
     def __init__(self, commands: IO[bytes], answers: IO[bytes]) -> None:
@@ -90,13 +91,13 @@ class Browser:
         return answer
 
     def open(self, address: str) -> None:
-        """Open a page and wait until it is there."""
+        """Open a page and wait until it has loaded."""
         self.send("Page.navigate", url="about:blank")
         self.send("Page.navigate", url=address)
         self.ask("new Promise(done => document.readyState === 'complete' ? done() : onload = done)")
 
     def ask(self, expression: str) -> Any:
-        """Return the value of an expression in the page; of a promise what it comes to."""
+        """Evaluate a JavaScript expression in the page, awaiting the result if it is a promise."""
         result = self.send(
             "Runtime.evaluate", expression=expression, returnByValue=True, awaitPromise=True
         )
@@ -110,13 +111,13 @@ class Browser:
         self.send("Input.dispatchKeyEvent", type="keyUp", key=key)
 
     def picture(self) -> bytes:
-        """Return what is seen, as PNG."""
+        """Return a screenshot as PNG."""
         return base64.b64decode(self.send("Page.captureScreenshot", format="png")["data"])
 
 
 @contextmanager
 def browser() -> Iterator[Browser]:
-    """Start a browser, and end it."""
+    """Run a browser for the duration of the block."""
     assert CHROMIUM is not None
     commands, our_commands = os.pipe()
     our_answers, answers = os.pipe()
@@ -139,7 +140,7 @@ def browser() -> Iterator[Browser]:
 
 
 def main() -> None:
-    """Save a picture of a page."""
+    """Save a screenshot of a page."""
     page, picture = sys.argv[1:]
     file, _, moment = page.partition("#")
     with browser() as made:

@@ -42,7 +42,7 @@ _LINE = re.compile(r"(n\d) does run (\d+), of second (\d+)")
 
 @frozen
 class Run:
-    """What a process said that it did."""
+    """One job run, as reported by a process."""
 
     name: str
     count: int
@@ -50,7 +50,7 @@ class Run:
 
 
 def run_cron(folder: Path, name: str, *arguments: str) -> None:
-    """Be a process of the cron, in a folder, with all that it says in a file."""
+    """Run one cron process in `folder`, with its output redirected to a file."""
     os.chdir(folder)
     # Whole lines, also where the environment wants none kept back: we may be killed at any moment.
     sys.stdout = sys.stderr = Path(f"{name}.log").open("a", buffering=1)  # noqa: SIM115
@@ -60,7 +60,7 @@ def run_cron(folder: Path, name: str, *arguments: str) -> None:
 
 
 class Crons:
-    """The three processes, and what they said."""
+    """The three cron processes and their output."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -68,7 +68,7 @@ class Crons:
         self._processes: dict[str, multiprocessing.process.BaseProcess] = {}
 
     def start(self) -> None:
-        """Start all that don't run."""
+        """Start every process that is not running."""
         for name, address in zip(NAMES, self.addresses, strict=True):
             if name not in self._processes:
                 work = (self._folder, name, address, *self.addresses)
@@ -76,7 +76,7 @@ class Crons:
                 self._processes[name].start()
 
     def kill(self, *names: str) -> None:
-        """Kill processes at once, as `kill -9` does."""
+        """Kill the named processes simultaneously, as `kill -9` does."""
         for name in names:
             self._processes[name].kill()
         for name in names:
@@ -85,7 +85,7 @@ class Crons:
             assert process.exitcode == -signal.SIGKILL, f"{name} had ended: {self.logs()}"
 
     def pause(self, name: str, seconds: float) -> None:
-        """Stop a process for a while."""
+        """Pause a process for `seconds`."""
         pid = self._processes[name].pid
         assert pid is not None
         os.kill(pid, signal.SIGSTOP)
@@ -93,7 +93,7 @@ class Crons:
         os.kill(pid, signal.SIGCONT)
 
     def runs(self) -> list[Run]:
-        """Return all that was done so far, by counts."""
+        """Return all reported runs, sorted by run count."""
         found = []
         for name in NAMES:
             path = self._folder / f"{name}.log"
@@ -102,19 +102,19 @@ class Crons:
         return sorted(found, key=lambda run: run.count)
 
     def wait_for_run(self) -> None:
-        """Wait until there is one more."""
+        """Wait until another run is reported."""
         until, before = time.monotonic() + PATIENCE, len(self.runs())
         while len(self.runs()) == before:
             assert time.monotonic() < until, f"no run in time: {self.logs()}"
             time.sleep(0.05)
 
     def logs(self) -> str:
-        """Return the last that each process said."""
+        """Return the end of each process's log."""
         return "\n".join((self._folder / f"{name}.log").read_text()[-2000:] for name in NAMES)
 
 
 def play(folder: Path, rounds: int, seed: int) -> list[Run]:
-    """Hurt the processes so many times, and return the runs; raise if one of them is wrong."""
+    """Inject `rounds` faults and return the runs; raise if a run was lost or repeated."""
     rng, crons = Random(seed), Crons(folder)
     crons.start()
     try:
@@ -146,7 +146,7 @@ def play(folder: Path, rounds: int, seed: int) -> list[Run]:
 
 
 async def read_runs(addresses: list[str]) -> tuple[int, int]:
-    """Return the count and the second that the store has."""
+    """Return the run count and the last run's second from the store."""
     async with Node("judge", bind="127.0.0.1:0", join=addresses) as node:
         entry = await node.get("runs")
         assert entry is not None
@@ -155,7 +155,7 @@ async def read_runs(addresses: list[str]) -> tuple[int, int]:
 
 
 def main() -> None:
-    """Play as the command line says."""
+    """Parse the command line and run the rounds."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=60)
     parser.add_argument("--seed", type=int, default=1)

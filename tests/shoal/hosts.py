@@ -33,7 +33,7 @@ T = TypeVar("T")
 
 @frozen
 class Told:
-    """An input that the toy was given: which one, and with what."""
+    """An input that the toy received, with its arguments."""
 
     what: str
     args: tuple[Any, ...] = ()
@@ -85,11 +85,11 @@ class Toy:
         self._note("closed", stream)
 
     def tell(self, effects: list[object], now: float) -> None:
-        """Put out these effects."""
+        """Emit these effects."""
         self.outputs.extend(effects)
 
     def wake(self, delay: float, now: float) -> None:
-        """Ask for a timeout."""
+        """Schedule a timeout after `delay` seconds."""
         self.deadline = now + delay
 
     def _note(self, what: str, *args: Any) -> None:
@@ -113,7 +113,7 @@ OnEvent = Callable[[Any], None]
 
 
 class AsyncioHost(Generic[M]):
-    """The asyncio driver, on a loop in a thread of its own."""
+    """The asyncio driver, on an event loop in a separate thread."""
 
     def __init__(self, make: Make[M], on_event: OnEvent, host: str, port: int) -> None:
         self._loop = asyncio.new_event_loop()
@@ -157,7 +157,7 @@ class AsyncioHost(Generic[M]):
 
 
 class SelectorsHost(Generic[M]):
-    """The selectors driver, stepped by a thread; a lock keeps the test out meanwhile."""
+    """The selectors driver, stepped by a thread. A lock excludes the test during each step."""
 
     def __init__(self, make: Make[M], on_event: OnEvent, host: str, port: int) -> None:
         self._driver = selectors_driver.Driver(make, on_event, host, port)
@@ -188,7 +188,7 @@ class SelectorsHost(Generic[M]):
 
 
 class ThreadsHost(Generic[M]):
-    """The threads driver, which blocks by itself."""
+    """The threads driver, which already has a blocking interface."""
 
     def __init__(self, make: Make[M], on_event: OnEvent, host: str, port: int) -> None:
         self._driver = threads_driver.Driver(make, on_event, host, port)
@@ -201,7 +201,7 @@ class ThreadsHost(Generic[M]):
 
 
 class TrioHost(Generic[M]):
-    """The driver that docs/how-to/driver.md describes, on a loop in a thread of its own."""
+    """The Trio driver from docs/how-to/driver.md, on an event loop in a separate thread."""
 
     def __init__(self, make: Make[M], on_event: OnEvent, host: str, port: int) -> None:
         started: Future[trio_driver.Driver[M]] = Future()
@@ -252,7 +252,7 @@ HOSTS: dict[str, Callable[[Any, OnEvent, str, int], Host[Any]]] = {
 
 
 class Running(Generic[M]):
-    """A host together with the events that came out of it so far."""
+    """A host and the events that it has emitted so far."""
 
     def __init__(self, kind: str, make: Make[M], host: str = "127.0.0.1", port: int = 0) -> None:
         self.events: list[Any] = []

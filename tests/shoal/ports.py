@@ -26,7 +26,7 @@ _TAKEN = {errno.EADDRINUSE, errno.EAGAIN, errno.EACCES}
 
 
 def free_address(host: str = "127.0.0.1") -> Address:
-    """Return an address whose port nobody has, for UDP or TCP."""
+    """Return an address whose port is free for both UDP and TCP."""
     while True:
         port = next(_PORTS)
         try:
@@ -43,10 +43,10 @@ def free_address(host: str = "127.0.0.1") -> Address:
 
 
 def free_port() -> int:
-    """Return a port of 127.0.0.1 that nobody has."""
+    """Return a free port on 127.0.0.1."""
     return free_address()[1]
 
 
 def free_place() -> str:
-    """Return a free address as people write it."""
+    """Return a free address as a `host:port` string."""
     return format_address(free_address())

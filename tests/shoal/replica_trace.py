@@ -14,7 +14,7 @@ from shoal.node.wire.messages import encode_reply
 
 
 def trace(entries: Iterable[bytes]) -> Iterator[str]:
-    """Yield the answer to each entry, and in the end the digest and the snapshot."""
+    """Yield the result of each entry, then the state's digest and the snapshot's hash."""
     replica = Replica()
     for index, entry in enumerate(entries, 1):
         answer = replica.apply(index, entry)

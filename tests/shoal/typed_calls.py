@@ -51,7 +51,7 @@ if TYPE_CHECKING:
                 assert_type(answer, shoal.QueryAnswered)
 
     async def of_a_node() -> None:
-        """The store's calls are as strict."""
+        """The store's methods are also fully typed."""
         shoal.Node("a", directory="data", expect="3")  # type: ignore[arg-type]
         async with shoal.Node("a") as node:
             await node.put("config", "v2")  # type: ignore[arg-type]
@@ -63,7 +63,7 @@ if TYPE_CHECKING:
                 assert_type(lock.fencing, int)
 
     def of_its_twin_too() -> None:
-        """Locks and watches become plain ones."""
+        """The blocking node has blocking locks and watches."""
         with shoal.sync.Node("a") as node:
             node.put("config", "v2")  # type: ignore[arg-type]
             assert_type(node.get("config"), Entry | None)

@@ -30,10 +30,10 @@ SYNC = (0.001, 0.02)
 
 
 class SimulatedNode(NodeMachine):
-    """A node to which others' messages come with the name of their cluster, as a link has it."""
+    """A node that receives each message with the sender's cluster name, as over a real link."""
 
     def deliver(self, server: str, cluster: str, message: Message, now: float) -> None:
-        """Take a message, if it is for us."""
+        """Receive a message if the node admits its sender and cluster."""
         if self.admit(server, cluster, now):
             self.receive(message, now)
 
@@ -77,7 +77,7 @@ class Nodes:
     # --- nodes
 
     def start(self, name: str, expect: int, *seeds: str) -> None:
-        """Start a server with an empty disk, and let it join others."""
+        """Start a server with an empty disk, and join it to the seeds."""
         self._empty_disk(name)
         self.expects[name] = expect
         self.cluster.add(name)
@@ -90,7 +90,7 @@ class Nodes:
         self.memories[name] = BootstrapState(f"{name}.{self._disks_made}")
 
     def join(self, name: str, *seeds: str) -> None:
-        """Let a node join others, those that run."""
+        """Join a node to the seeds that are running."""
         running = [seed for seed in seeds if seed in self.cluster.machines and seed != name]
         if running:
             self.cluster.join(name, *running)
@@ -124,14 +124,14 @@ class Nodes:
         self.join(name, *seeds)
 
     def node(self, name: str) -> SimulatedNode:
-        """Return a node that runs."""
+        """Return a running node."""
         machine = self.cluster.machine(name)
         assert isinstance(machine, SimulatedNode)
         return machine
 
     @property
     def running(self) -> list[str]:
-        """The names of all nodes that run."""
+        """The names of all running nodes."""
         return sorted(self.cluster.machines)
 
     def leader(self) -> str | None:
@@ -151,7 +151,7 @@ class Nodes:
         self.cluster.pump(name)
 
     def life(self, name: str) -> int:
-        """Return the number of a node's life; 0 while it does not run."""
+        """Return a number that identifies the node's current run, or 0 if the node is down."""
         return self._lives[name] if name in self.cluster.machines else 0
 
     # --- what the service does

@@ -27,12 +27,13 @@ STEPS = 2500
 
 @frozen
 class Failure:
-    """A seed that failed.
+    """A failed run.
 
     Attributes:
-        seed: Which.
-        why: What was wrong.
-        scenario: What led to it, in words.
+
+        seed: The run's seed.
+        why: The error message.
+        scenario: A description of the events that led to the failure.
     """
 
     seed: int
@@ -47,7 +48,7 @@ def play(
     theme: str | None = None,
     make: Callable[[Birth], Any] = make_raft,
 ) -> Chaos:
-    """Run one seed; whatever goes wrong is raised."""
+    """Run one seed, and propagate any failure."""
     run = Chaos(seed, steps=steps, theme=theme, make=make)
     run.play()
     return run
@@ -61,7 +62,7 @@ def explain(
     make: Callable[[Birth], Any] = make_raft,
     page: Path | None = None,
 ) -> Failure | None:
-    """Run a seed and tell all about it, on a page to watch too; None if nothing goes wrong."""
+    """Run a seed with tracing and an optional HTML replay; return its `Failure` or None."""
     run = Chaos(seed, steps=steps, theme=theme, make=make, tell=True)
     try:
         with nullcontext() if page is None else filmed(run.cluster, page):
@@ -72,14 +73,14 @@ def explain(
 
 
 def repeating(seed: int, *, steps: int = STEPS, theme: str | None = None) -> str:
-    """Return the line that repeats a seed."""
+    """Return the command line that reproduces a seed."""
     chosen = f" --theme {theme}" if theme else ""
     more = f" --steps-per-seed {steps}" if steps != STEPS else ""
     return f"python -m tests.simulation.raft_chaos --seed {seed}{chosen}{more}"
 
 
 def parser() -> argparse.ArgumentParser:
-    """Return what the command line may say."""
+    """Return the argument parser."""
     found = argparse.ArgumentParser(description=__doc__)
     found.add_argument("--seed", type=int, help="this one only, told as a scenario")
     found.add_argument("--first", type=int, default=0, help="the first of many")
@@ -92,7 +93,7 @@ def parser() -> argparse.ArgumentParser:
 
 
 def main(arguments: list[str] | None = None, *, make: Callable[[Birth], Any] = make_raft) -> int:
-    """Run what the command line asks for; return 1 if a seed failed."""
+    """Run the command; return 1 if a seed failed."""
     chosen = parser().parse_args(arguments)
     how = {"steps": chosen.steps_per_seed, "theme": chosen.theme}
     if chosen.seed is not None:
@@ -110,7 +111,7 @@ def campaign(
     how: dict[str, Any],
     make: Callable[[Birth], Any],
 ) -> int:
-    """Run seeds until one fails, so many are done, or they have made so many steps."""
+    """Run seeds until one fails, `number` seeds have run, or `steps_max` steps have run."""
     begin = time.perf_counter()
     played = steps = messages = leaders = 0
     for seed in count(first):

@@ -49,7 +49,7 @@ Make = Callable[[Birth], ReplicatedStore]
 def make_store(
     birth: Birth, kind: type[ReplicatedStore] = ReplicatedStore, replica: Replica | None = None
 ) -> ReplicatedStore:
-    """Return one server of the composite."""
+    """Return one replicated store server for the simulator."""
     return kind(
         birth.name,
         birth.config,
@@ -120,7 +120,7 @@ class SimulatedClient:
         return _Request("execute", data, operation)
 
     def _ask(self) -> None:
-        """Send the request, to whom it seems right."""
+        """Choose a server and send it the current request."""
         request, run = self.request, self._run
         assert request is not None
         self._attempt += 1
@@ -219,11 +219,12 @@ class Run:
         self._answers: dict[tuple[str, int, int], Answer] = {}
 
     def play(self) -> Report:
-        """Run it, and return the verdict on the clients' history.
+        """Run the simulation, and return the linearizability report of the clients' history.
 
         Raises:
-            raft.testing.InvariantBroken: Consensus itself went wrong.
-            AssertionError: A healed cluster does not work, or its states differ.
+
+            raft.testing.InvariantBroken: A Raft invariant was violated.
+            AssertionError: The healed cluster makes no progress, or its replicas differ.
         """
         cluster = self.cluster
         names = cluster.start(SERVERS)
@@ -245,7 +246,7 @@ class Run:
     # --- clients
 
     def ask(self, server: str, request: _Request, client: SimulatedClient) -> None:
-        """Hand a request to a server, if it is there."""
+        """Pass a request to a server, if the server is running."""
         host = self.cluster.machines.get(server)
         if host is None:
             return
@@ -273,7 +274,7 @@ class Run:
     # --- faults
 
     def _disturb(self, name: str) -> None:
-        """Do something to a server or to the network."""
+        """Inject a random server or network fault."""
         cluster, rng = self.cluster, self.rng
         leader = cluster.leader
         if leader is not None and rng.random() < 0.5:
@@ -318,7 +319,7 @@ class Run:
                 cluster.heal()
 
     def _heal(self, names: list[str]) -> None:
-        """End all faults."""
+        """Heal all faults."""
         cluster = self.cluster
         cluster.heal()
         cluster.conditions(loss=0.0, duplication=0.0, reordering=0.0)

@@ -34,7 +34,7 @@ SCENARIOS: dict[str, Scenario] = {}
 
 
 def scenario(function: Scenario) -> Scenario:
-    """Enter a scenario under its name."""
+    """Register a scenario under its function name."""
     SCENARIOS[function.__name__] = function
     return function
 
@@ -89,7 +89,7 @@ def a_crash_under_loss_is_detected_and_nobody_else_is_blamed(seed: int) -> None:
 
 @scenario
 def loss_of_30_percent_kills_hardly_anybody(seed: int) -> None:
-    """A member that misses every copy of a refutation is wrong: about once per hour here."""
+    """A member that misses every copy of a refutation makes a false positive, about hourly."""
     cluster = world(seed)
     cluster.conditions(loss=0.3)
     cluster.run(120.0)
@@ -425,7 +425,7 @@ def an_encrypted_labelled_cluster_in_small_pieces_does_all_of_it(seed: int) -> N
 
 
 def misfortune(cluster: Cluster, names: list[str]) -> None:
-    """Let one random thing happen to a random member, as far as it makes sense."""
+    """Inject one applicable random fault into a random member."""
     rng = cluster.rng
     name = names[int(rng.random() * len(names))]
     other = names[int(rng.random() * len(names))]
@@ -454,7 +454,7 @@ def misfortune(cluster: Cluster, names: list[str]) -> None:
 
 
 def chaos(seed: int) -> Cluster:
-    """Return a cluster after minutes of misfortunes, some of which last."""
+    """Return a cluster after minutes of random faults, some of which are still active."""
     cluster = world(seed, n=8)
     names = list(cluster.machines)
     for _ in range(60):

@@ -11,7 +11,7 @@ DASHES = "----"
 
 
 def replay(text: str, do: Callable[[str], list[str]]) -> str:
-    """Return a script with what its commands show now."""
+    """Run a transcript's commands, and return the transcript with their current output."""
     shown: list[str] = []
     for block in re.split(r"\n{2,}", text.strip()):
         head = block.partition(f"\n{DASHES}")[0].splitlines()

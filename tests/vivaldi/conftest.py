@@ -13,7 +13,7 @@ GOLDEN = Path(__file__).parent / "data"
 
 
 def golden(name: str) -> Any:
-    """Return a file of what Serf's own code does with given inputs."""
+    """Load a file of results that were recorded from Serf's code."""
     return json.loads((GOLDEN / name).read_text())
 
 

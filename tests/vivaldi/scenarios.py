@@ -45,7 +45,7 @@ SEATTLE = "seattle/SeattleData_1-120.tar.xz"
 
 
 def raw(name: str) -> bytes:
-    """Return a data file; skip the test that asked where it is absent."""
+    """Return a data file's contents; skip the calling test if the file is absent."""
     path = DATA / name
     if not path.exists():
         source = "https://github.com/uofa-rzhu3/NetLatency-Data"
@@ -87,7 +87,7 @@ def simulate(model: LatencyModel, config: Config, seed: int, **options: object) 
 
 @attrs.frozen
 class Settled:
-    """What a long run reaches."""
+    """The accuracy and stability at the end of a long run."""
 
     median: float
     p90: float
@@ -126,7 +126,7 @@ def settled(model: LatencyModel, config: Config, seed: int, rounds: int) -> Sett
 
 
 def rounds_to(median: float, model: LatencyModel, config: Config, seed: int) -> int:
-    """Return the samples per node from nothing until the median error is `median`."""
+    """Return the samples per node that a cold start needs to reach a median error of `median`."""
     simulation = simulate(model, config, seed)
     for turn in range(1, 200):
         simulation.run(1)
@@ -176,10 +176,10 @@ def heavy_tails(config: Config, seed: int) -> tuple[float, float]:
 
 
 def among_liars(config: Config, seed: int, *, fixed: bool = False, rounds: int = 700) -> float:
-    """Return the median error among the honest when a tenth of PlanetLab's nodes lies.
+    """Return the honest nodes' median error when a tenth of PlanetLab's nodes lie.
 
-    A liar claims a random position, each component uniform within 150 ms of the origin, with an
-    error of 0.01; a new one for each sample, or one permanently if `fixed`.
+    A lying node reports an error of 0.01 and a random position, with each component uniform within
+    150 ms of the origin. The position changes with each sample, unless `fixed` is true.
     """
     model = planetlab()
     rng = Random(f"liars {seed}")

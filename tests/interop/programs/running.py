@@ -36,9 +36,9 @@ def conda_forge(package: str) -> str:
 
 
 def environment(home: Path) -> dict[str, str]:
-    """Return a program's environment: no settings of this machine, and no questions to the makers.
+    """Return a minimal environment, without local settings and with update checks disabled.
 
-    Whatever else a program would ask of hosts beyond the test, the test has to switch off.
+    The test must disable any other requests that the program would send to external hosts.
     """
     return {"PATH": os.environ["PATH"], "HOME": str(home), "CHECKPOINT_DISABLE": "1"}
 
@@ -70,7 +70,7 @@ def started(
 
 
 def end(process: subprocess.Popen[bytes]) -> None:
-    """End a process with all that it started."""
+    """Stop a process and its process group."""
     process.terminate()
     with suppress(subprocess.TimeoutExpired):
         process.wait(30)  # Nomad ends its jobs first, whose processes are not in its group
@@ -82,10 +82,11 @@ def end(process: subprocess.Popen[bytes]) -> None:
 def ask(
     url: str, method: str = "GET", body: Any = None, headers: dict[str, str] | None = None
 ) -> Any:
-    """Return what a program answers, as JSON where it is that; None for an empty answer.
+    """Send an HTTP request; return the body, parsed if it is JSON, or None if it is empty.
 
     Raises:
-        HTTPError: It refuses.
+
+        HTTPError: The response has an error status.
     """
     data = body if isinstance(body, bytes | None) else json.dumps(body).encode()
     with urlopen(Request(url, data, headers or {}, method=method), timeout=60) as answer:
@@ -95,7 +96,7 @@ def ask(
 
 
 def answers(url: str, **options: Any) -> bool:
-    """Return whether a program answers without an error."""
+    """Return whether a request to `url` succeeds."""
     try:
         ask(url, **options)
     except HTTPError as error:
@@ -107,7 +108,7 @@ def answers(url: str, **options: Any) -> bool:
 
 
 def until_it_answers(process: subprocess.Popen[bytes], url: str, **options: Any) -> None:
-    """Wait until a program answers; fail at once if it has ended."""
+    """Wait until a request to `url` succeeds; fail immediately if the process exits."""
 
     def up() -> bool:
         if process.poll() is not None:

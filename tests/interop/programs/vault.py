@@ -20,7 +20,7 @@ from tests.shoal.ports import free_port
 
 @contextmanager
 def vault(storage: str, folder: Path) -> Iterator[tuple[str, dict[str, str]]]:
-    """Run a Vault; return its URL, and the headers by which it knows its owner."""
+    """Run Vault; yield its URL and the headers that authenticate as its root user."""
     program = find("vault", conda_forge("vault"))
     port, cluster = free_port(), free_port()
     url = f"http://127.0.0.1:{port}/v1"

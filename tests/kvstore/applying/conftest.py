@@ -24,7 +24,7 @@ _apply = Store.apply
 
 
 def is_about_form(result: object, config: Config) -> bool:
-    """Return whether a store refused a command for its form, or a part of it."""
+    """Return whether the store rejected a command, or part of it, as malformed or unsupported."""
     if isinstance(result, TxnFailed):
         return any(is_about_form(error.refusal, config) for error in result.errors)
     if isinstance(result, TooLarge):

@@ -17,12 +17,12 @@ History = Sequence[Operation]
 
 
 def precedes(one: Operation, other: Operation) -> bool:
-    """Whether one operation was over before the other began."""
+    """Whether `one` returned before `other` was called."""
     return one.returned is not None and one.returned < other.called
 
 
 def orders(operations: History) -> Iterator[tuple[Operation, ...]]:
-    """All orders in which nothing comes after what it precedes."""
+    """All orders of the operations that respect `precedes`."""
     for order in permutations(operations):
         if not any(precedes(late, early) for early, late in combinations(order, 2)):
             yield order
@@ -45,7 +45,7 @@ def outcome(model: Model[Any, Any, Any], state: Any, order: History) -> tuple[bo
 
 
 def is_linearizable(model: Model[Any, Any, Any], history: History) -> bool:
-    """The definition, for a history of one key."""
+    """Apply the definition of linearizability to a history of one key."""
     required = [each for each in history if each.returned is not None]
     optional = [each for each in history if each.returned is None]
     return any(
@@ -56,7 +56,7 @@ def is_linearizable(model: Model[Any, Any, Any], history: History) -> bool:
 
 
 def possible_states(model: Model[Any, Any, Any], history: History, moment: float) -> set[Any]:
-    """Every state that the system can have been in at a moment between calls and returns."""
+    """Every state that the system could have had at `moment`."""
     began = [each for each in history if each.called < moment]
     required = [each for each in began if each.returned is not None and each.returned < moment]
     optional = [each for each in began if each not in required]
@@ -71,7 +71,7 @@ def possible_states(model: Model[Any, Any, Any], history: History, moment: float
 def is_possible_from(
     model: Model[Any, Any, Any], states: set[Any], history: History, begin: float, end: float
 ) -> bool:
-    """Whether what happened between two moments can have happened from any of some states."""
+    """Whether the operations between `begin` and `end` are legal from any of `states`."""
     overlapping = [
         each
         for each in history

@@ -12,7 +12,7 @@ from kvstore.testing import UNKNOWN, CompareAndSet, Operation, Read, Registers, 
 
 
 def shapes(count: int) -> Iterator[tuple[tuple[int, int], ...]]:
-    """Yield all ways in which intervals can overlap, as pairs of call and return, by calls.
+    """Yield every way in which `count` intervals can overlap, as sorted (call, return) pairs.
 
     There are (2n - 1)!! of them: 1, 3, 15, 105, 945.
     """
@@ -31,7 +31,7 @@ def shapes(count: int) -> Iterator[tuple[tuple[int, int], ...]]:
 def all_histories(
     count: int, answered: Sequence[tuple[Any, Any]], lost: Sequence[Any]
 ) -> Iterator[list[Operation]]:
-    """Yield all histories of `count` operations, each with an answer of `answered` or none."""
+    """Yield all histories of `count` operations chosen from `answered` and `lost`."""
     for shape in shapes(count):
         for kinds in product([*answered, *((each, UNKNOWN) for each in lost)], repeat=count):
             yield [
@@ -53,15 +53,16 @@ def register_history(
     values: int = 5,
     lost: float = 0.0,
 ) -> list[Operation]:
-    """Return a history of registers that are linearizable: each takes effect while it is open.
+    """Return a linearizable register history: each operation takes effect while it is pending.
 
     Args:
-        rng: Decides everything.
-        count: Operations.
-        clients: How many are open at once at most; one that lost an answer is replaced.
-        keys: Registers.
-        values: Different values written.
-        lost: The share of operations that never return.
+
+        rng: The source of all random choices.
+        count: The number of operations.
+        clients: The number of concurrent clients. A client that loses a response is replaced.
+        keys: The number of registers.
+        values: The number of distinct values.
+        lost: The fraction of operations that never return.
     """
     model = Registers()
     states: dict[Any, Any] = {}

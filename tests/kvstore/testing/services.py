@@ -34,7 +34,7 @@ Steps: TypeAlias = Generator[None, None, Any]
 
 
 class Service:
-    """Registers and locks over one store, each request one command: linearizable."""
+    """A linearizable service of registers and locks, which uses one store command per request."""
 
     def __init__(self, clients: int) -> None:
         self.store = Store()
@@ -42,12 +42,12 @@ class Service:
             self.store.apply(SessionOpen(session(client)))
 
     def serve(self, request: Any) -> Steps:
-        """Carry a request out."""
+        """Execute a request, in one or more steps."""
         yield from ()
         return self.answer(request)
 
     def answer(self, request: Any) -> Any:
-        """Carry a request out at once."""
+        """Execute a request in a single step."""
         result: Any
         match request:
             case Read(key):
@@ -71,7 +71,7 @@ class Service:
 
 
 class StaleReads(Service):
-    """Reads are answered by a replica that is a few commands behind: stale reads."""
+    """A faulty service that serves reads from a replica that lags by a few commands."""
 
     def __init__(self, clients: int) -> None:
         super().__init__(clients)
@@ -95,7 +95,7 @@ class StaleReads(Service):
 
 
 class LostUpdates(Service):
-    """A compare-and-set is a read and then a write: two of them may both succeed."""
+    """A faulty service whose compare-and-set is not atomic, so two of them may both succeed."""
 
     def serve(self, request: Any) -> Steps:
         if not isinstance(request, CompareAndSet):
@@ -108,7 +108,7 @@ class LostUpdates(Service):
 
 
 class SharedLocks(Service):
-    """A lock is free if nobody's name is on it, which is looked up first and written then."""
+    """A faulty service that checks and acquires a lock in two separate steps."""
 
     def serve(self, request: Any) -> Steps:
         yield from ()
@@ -148,7 +148,7 @@ def register_request(rng: Random, client: int) -> Any:
 
 
 def update_request(rng: Random, client: int) -> Any:
-    """Hardly anything but compare-and-sets of one register."""
+    """Return a random request for one register: 95 % compare-and-sets and 5 % writes."""
     if rng.random() < 0.05:
         return Write(rng.randrange(3))
     return CompareAndSet(rng.randrange(3), rng.randrange(3))
@@ -167,16 +167,17 @@ def record(
     operations: int = 300,
     lost: float = 0.0,
 ) -> tuple[Operation, ...]:
-    """Let clients use a service at once and return what they saw.
+    """Simulate concurrent clients of a service, and return their history.
 
     Args:
-        rng: Decides everything.
-        service: What is used.
-        request_of: Makes the requests.
-        clients: How many there are.
-        operations: Requests in all.
-        lost: The share of answers that never arrive. The client goes on under another name:
-            for itself, nothing is known of the request.
+
+        rng: The source of all random choices.
+        service: The service under test.
+        request_of: Generates the requests.
+        clients: The number of clients.
+        operations: The total number of requests.
+        lost: The fraction of responses that never arrive. The affected client continues under a
+            new name, because the outcome of its request is unknown.
     """
     recorder = Recorder()
     names = list(range(clients))
@@ -207,7 +208,7 @@ def record(
 
 @attrs.frozen
 class Answer:
-    """An answer on its way to the client."""
+    """A response in flight to the client."""
 
     value: Any
 

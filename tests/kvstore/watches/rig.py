@@ -11,7 +11,7 @@ from kvstore.watches.watches import Watches
 
 
 class Rig:
-    """A store and its hub."""
+    """A `Store` and its `Watches`."""
 
     def __init__(self, store: Store | None = None, **options: Any) -> None:
         self.store = Store(Config(**options)) if store is None else store
@@ -30,7 +30,7 @@ class Rig:
         return batch
 
     def told(self, watch: int) -> list[tuple[str, str, int]]:
-        """Poll until there is nothing, and return what was told."""
+        """Poll a watch until it has no more batches, and return a summary of each event."""
         found: list[tuple[str, str, int]] = []
         while isinstance(batch := self.hub.poll(watch), WatchBatch):
             found += [(event.kind, event.key, event.revision) for event in batch.events]

@@ -11,7 +11,7 @@ from tests.raft.planted.planting import Bug
 
 
 def named(bugs: list[Bug]) -> int:
-    """Let each bug's named tests look for it; return how many bugs survived."""
+    """Run each bug's named tests; return the number of surviving bugs and false positives."""
     innocent = by_tests(NO_BUG, sorted({killer for bug in bugs for killer in bug.killers}))
     for death in innocent:
         print(f"WITHOUT A BUG {death.killer} fails: {death.why}")
@@ -27,7 +27,7 @@ def named(bugs: list[Bug]) -> int:
 
 
 def at_random(bugs: list[Bug], seconds: float, themes: Sequence[str]) -> int:
-    """Let random runs look for each bug; return how many runs without a bug failed."""
+    """Search for each bug with random runs; return 1 if a run fails without a bug, otherwise 0."""
     innocent, runs = by_chance(NO_BUG, seconds, themes)
     if innocent is not None:
         print(f"WITHOUT A BUG {innocent.killer} fails: {innocent.why}")
@@ -54,7 +54,7 @@ def tell(bug: Bug, deaths: list[Death]) -> None:
 
 
 def main() -> int:
-    """Read the command line; return how much is wrong."""
+    """Run the command, and return the number of problems found."""
     parser = argparse.ArgumentParser(prog="python -m tests.raft.planted", description=__doc__)
     parser.add_argument("names", nargs="*", help="of bugs; all if none is given")
     parser.add_argument("--list", action="store_true", help="list the bugs")

@@ -73,9 +73,10 @@ def by_tests(bug: Bug, killers: Iterable[str] | None = None) -> list[Death]:
 
 
 def by_chance(bug: Bug, seconds: float, themes: Sequence[str] = THEMES) -> tuple[Death | None, int]:
-    """Plant a bug and play random runs until one fails or time is over; return it and the runs.
+    """Plant a bug and run simulations until one fails or `seconds` have passed.
 
-    A run that fails without the bug, too, does not count.
+    Return the detection, if any, and the number of runs. A run that also fails without the bug does
+    not count as a detection.
     """
     begin = time.perf_counter()
     for played, (seed, theme) in enumerate(_runs(themes)):
@@ -90,7 +91,7 @@ def by_chance(bug: Bug, seconds: float, themes: Sequence[str] = THEMES) -> tuple
 
 
 def _play(seed: int, theme: str, seconds: float) -> BaseException | None:
-    """Play one run; return how it failed, or None if it did not within its time."""
+    """Run one simulation; return its exception, or None if it passed or timed out."""
     try:
         with patience(max(seconds, 0.1)):
             run = Steady(seed) if theme == STEADY else Chaos(seed, steps=STEPS, theme=theme)
@@ -103,7 +104,7 @@ def _play(seed: int, theme: str, seconds: float) -> BaseException | None:
 
 
 def _runs(themes: Sequence[str]) -> Iterator[tuple[int, str]]:
-    """Return seeds with each theme in turn."""
+    """Yield consecutive seeds, cycling through the themes."""
     for number in count():
         yield number, themes[number % len(themes)]
 

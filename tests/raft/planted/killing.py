@@ -20,15 +20,16 @@ PATIENCE = 50.0
 
 
 class Endless(AssertionError):
-    """A test did not end in time."""
+    """A test exceeded its time limit."""
 
 
 @contextmanager
 def patience(seconds: float) -> Iterator[None]:
-    """Give what is done only so much time; in the main thread.
+    """Limit the block to `seconds`. This works only in the main thread.
 
     Raises:
-        Endless: It took longer.
+
+        Endless: The block exceeded the limit.
     """
 
     def expired(*_: object) -> None:
@@ -67,7 +68,7 @@ def calls(test: Callable[..., object]) -> list[dict[str, Any]]:
 
 
 def failure(killer: str) -> tuple[BaseException | None, float]:
-    """Run a test; return what it raised, or None, and how many seconds it took."""
+    """Run a test; return its exception or None, and its duration in seconds."""
     test, begin = find(killer), time.perf_counter()
     raised: BaseException | None = None
     try:

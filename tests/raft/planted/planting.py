@@ -25,12 +25,13 @@ class NotThere(Exception):
 
 @frozen
 class Edit:
-    """One change of one function.
+    """One change to one function.
 
     Attributes:
+
         where: The function, as `module:Class.name`.
-        before: A piece of its source, which occurs once.
-        after: What stands there instead.
+        before: Source text that occurs exactly once in the function.
+        after: The replacement text.
     """
 
     where: str
@@ -49,7 +50,8 @@ class Edit:
         """Return the changed source.
 
         Raises:
-            NotThere: It is not what the edit expects.
+
+            NotThere: `before` does not occur exactly once in `source`.
         """
         if (times := source.count(self.before)) != 1:
             raise NotThere(f"{self.where} has {times} times:\n{self.before}")
@@ -70,7 +72,7 @@ def _changed(edits: Iterable[Edit]) -> CodeType:
 
 
 def _function(found: Any) -> FunctionType:
-    """Return the function itself, without what decorators made of it."""
+    """Return the function underlying a property, class method or static method."""
     found = getattr(found, "fget", found)
     found = getattr(found, "__func__", found)
     assert isinstance(found, FunctionType), found
@@ -82,10 +84,11 @@ class Bug:
     """A bug that can be planted.
 
     Attributes:
-        name: A short one, for the command line.
-        what: What is wrong, and what comes of it.
-        edits: Where it is.
-        killers: Tests that fail because of it, as `module::name` within tests/raft.
+
+        name: A short name for the command line.
+        what: A description of the bug and its consequence.
+        edits: The source changes that introduce the bug.
+        killers: The tests that the bug must fail, as `module::name` within tests/raft.
     """
 
     name: str
@@ -98,7 +101,8 @@ class Bug:
         """Plant the bug for the duration of the block.
 
         Raises:
-            NotThere: The source is not what an edit expects.
+
+            NotThere: An edit does not match the source.
         """
         with ExitStack() as undo:
             # By function: the edits of one are made together, or the last would undo the others.

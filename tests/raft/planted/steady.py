@@ -25,10 +25,11 @@ class Steady:
     """One random run of three servers.
 
     Attributes:
+
         cluster: The servers.
-        config: What the seed has drawn of their limits.
-        latency: Most seconds that a message takes; some take a quarter, and overtake others.
-        entries: Entries in each write.
+        config: The servers' configuration, with limits generated from the seed.
+        latency: The maximum message latency in seconds. Faster messages overtake slower ones.
+        entries: The number of entries in each write.
     """
 
     def __init__(self, seed: int) -> None:
@@ -50,10 +51,12 @@ class Steady:
         )
 
     def play(self) -> None:
-        """Run it.
+        """Run the simulation.
 
         Raises:
-            InvariantBroken: The follower took too long, or too much, or the idle group is awake.
+
+            InvariantBroken: The follower needed too much time or too many messages to catch up, or
+                the idle group did not sleep.
         """
         self.cluster.start(3)
         leader = self.cluster.elect()
@@ -72,12 +75,12 @@ class Steady:
         self.cluster.run(PAUSE)
 
     def _missing(self, leader: str, behind: str) -> int:
-        """Return how many entries the follower lacks that it could have."""
+        """Return the number of committed entries that the follower lacks."""
         machines = self.cluster.machine(leader), self.cluster.machine(behind)
         return int(machines[0].commit_index - machines[1].last_index)
 
     def _check_catching_up(self, leader: str, behind: str) -> None:
-        """Check that the follower comes level in good time, and with few messages."""
+        """Check that the follower catches up within the time and message limits."""
         cluster, config = self.cluster, self.config
         chunks = math.ceil(SNAPSHOT_BYTES / config.snapshot_chunk_size)
         # The leader learns by a heartbeat that it is back; then a window of chunks goes in each
@@ -100,7 +103,7 @@ class Steady:
             raise InvariantBroken("progress", f"{sent} messages where {needed:.0f} would do")
 
     def _check_sleep(self, leader: str, behind: str) -> None:
-        """Check that the group sleeps, also after a connection broke for a moment."""
+        """Check that the group sleeps, even after a brief connection failure."""
         cluster = self.cluster
         for trouble in ("", "unreachable"):
             if trouble:

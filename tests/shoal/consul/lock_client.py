@@ -24,14 +24,14 @@ TERM = 0.2
 
 
 def put(url: str, body: object = None) -> Any:
-    """Return what a server answers."""
+    """Send a PUT request, and return the parsed JSON response."""
     data = b"" if body is None else json.dumps(body).encode()
     with urlopen(Request(url, data, method="PUT"), timeout=30) as answer:
         return json.load(answer)
 
 
 def main(url: str, name: str) -> None:
-    """Take the lock and give it back until somebody ends us."""
+    """Acquire and release the lock repeatedly, until the process is killed."""
     wanted = {"Name": name, "TTL": f"{TTL}s", "LockDelay": f"{LOCK_DELAY}s"}
     session = put(f"{url}/v1/session/create", wanted)["ID"]
 

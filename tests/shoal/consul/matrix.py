@@ -68,13 +68,14 @@ _DENIALS: Final = ("denied", "ACL not found", "ACL support disabled")
 
 @define
 class Consul:
-    """A Consul with access control, whose default is to deny.
+    """A Consul agent with ACLs enabled and a default policy of deny.
 
     Attributes:
-        host: Where it is asked.
-        port: The port there.
-        node: Its name.
-        tokens: The secrets of the tokens by their names in the table.
+
+        host: The agent's HTTP host.
+        port: The agent's HTTP port.
+        node: The agent's node name.
+        tokens: The name of each token in the table -> the token's secret.
     """
 
     host: str
@@ -86,7 +87,7 @@ class Consul:
     _connection: HTTPConnection | None = None
 
     def ask(self, method: str, path: str, body: Any, token: str | None) -> tuple[int, str]:
-        """Return the status and the text of an answer."""
+        """Send a request, and return the response's status and body."""
         if self._connection is None:
             self._connection = HTTPConnection(self.host, self.port, timeout=60)
         data = body if body is None or isinstance(body, str) else json.dumps(body)
@@ -100,19 +101,19 @@ class Consul:
         return answer.status, answer.read().decode(errors="replace").strip()
 
     def close(self) -> None:
-        """End the connection; the next request opens another."""
+        """Close the connection; the next request opens another."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
 
     def manage(self, method: str, path: str, body: Any = None) -> Any:
-        """Return the value of an answer to the administrator."""
+        """Send a request with the management token, and return the parsed response."""
         status, text = self.ask(method, path, body, MASTER)
         assert status == 200, (method, path, status, text)
         return json.loads(text or "null")
 
     def prepare(self) -> None:
-        """Make the tokens, and what they ask for."""
+        """Create the tokens and the objects that the requests access."""
         coordinate = {"Vec": [0] * 8, "Error": 1, "Adjustment": 0, "Height": 0}
         self.manage("PUT", "/v1/coordinate/update", {"Node": self.node, "Coord": coordinate})
         for name, rules in RULES.items():
@@ -137,7 +138,7 @@ class Consul:
         self.manage("PUT", "/v1/event/fire/event")
 
     def answers(self, row: str, *without: str) -> dict[str, frozenset[str]]:
-        """Return what the tokens learn that get more than a refusal or an empty list."""
+        """Return the data visible to each token that gets neither an error nor an empty result."""
         found = {
             name: self._learned(row, secret)
             for name, secret in self.tokens.items()
@@ -146,7 +147,7 @@ class Consul:
         return {name: learned for name, learned in found.items() if learned is not None}
 
     def _learned(self, row: str, secret: str | None) -> frozenset[str] | None:
-        """Return which of the well-known names are in an answer; None if nothing is told."""
+        """Return the well-known names in the response to a token, or None if it reveals nothing."""
         asked, _, needed = row.partition(" # ")
         for name in needed.split():
             self._make(name)
@@ -168,7 +169,7 @@ class Consul:
         return frozenset(what for what, name in known.items() if f'"{name}"' in text)
 
     def _make(self, name: str) -> str:
-        """Return the id of something, which is made if it is not there."""
+        """Return the ID of a test object, creating the object if necessary."""
         if name not in self._made:
             method, path, body, id_ = _MADE[name]
             self._number += 1
@@ -180,7 +181,7 @@ class Consul:
 
 
 def _tells(text: str) -> bool:
-    """Return whether there is anything in the answer to a read."""
+    """Return whether the response to a read contains any data."""
     try:
         value = json.loads(text)
     except ValueError:
@@ -196,7 +197,7 @@ _ALL: Final = {"unknown": "everybody", "none": "anybody"}
 
 
 def told(names: Iterable[str]) -> str:
-    """Return who is answered, in the words of the table."""
+    """Describe a set of permitted tokens in the table's notation."""
     names = [*names]
     if {*RULES, "administrator"} <= {*names}:
         return next((who for token, who in _ALL.items() if token in names), "any token")

@@ -17,12 +17,13 @@ PATIENCE = 180.0
 
 
 class Solo:
-    """One agent that is all of its cluster and keeps nothing, for `with`.
+    """A context manager that runs a single-agent cluster without persistent state.
 
     Attributes:
-        ports: Where it serves, by the names of Consul's options.
-        url: Where it serves HTTP.
-        process: It.
+
+        ports: The agent's ports, by Consul option name.
+        url: The agent's HTTP URL.
+        process: The agent's process.
     """
 
     def __init__(self) -> None:
@@ -47,7 +48,7 @@ class Solo:
 
 
 def ask(url: str, within: float = PATIENCE) -> Any:
-    """Return what an agent answers; None if it doesn't."""
+    """Return an agent's parsed JSON response, or None if the request fails."""
     try:
         with urlopen(url, timeout=within) as answer:
             return json.load(answer)
@@ -56,16 +57,18 @@ def ask(url: str, within: float = PATIENCE) -> Any:
 
 
 class Trio:
-    """Three servers, for `with`.
+    """A context manager that runs three servers.
 
     Args:
-        directory: Where they have their files.
-        module: What is run in each process, if not the agent's own command.
-        settings: What is different from a plain configuration.
+
+        directory: The directory for the servers' files.
+        module: The module to run in each process, instead of the agent's usual command.
+        settings: Overrides of the default configuration.
 
     Attributes:
-        ports: Where each serves HTTP.
-        processes: What runs now.
+
+        ports: Each server's HTTP port.
+        processes: Each server's current process.
     """
 
     def __init__(self, directory: Path, module: str = "", **settings: Any) -> None:
@@ -101,7 +104,7 @@ class Trio:
             self.kill(number)
 
     def start(self, number: int) -> None:
-        """Start a server, for the first time or again."""
+        """Start or restart a server."""
         with (self._directory / f"s{number}.log").open("ab") as log:
             started = subprocess.Popen(self._commands[number], stdout=log, stderr=log)
         if number < len(self.processes):
@@ -110,16 +113,16 @@ class Trio:
             self.processes.append(started)
 
     def kill(self, number: int) -> None:
-        """End a server as a loss of power does."""
+        """Kill a server without a graceful shutdown."""
         self.processes[number].kill()
         self.processes[number].wait()
 
     def ask(self, number: int, path: str) -> Any:
-        """Return what a server answers; None if it doesn't."""
+        """Return a server's parsed JSON response, or None if the request fails."""
         return ask(f"http://127.0.0.1:{self.ports[number]}{path}", 10.0)
 
     def leader(self) -> int:
-        """Return which server leads, once one does that all know."""
+        """Wait until all servers agree on a leader, and return that server's number."""
         until = time.monotonic() + PATIENCE
         while time.monotonic() < until:
             told = {self.ask(number, "/v1/status/leader") for number in range(3)}

@@ -11,12 +11,13 @@ from shoal.consul.state.replica import CALL, ConsulReplica, read_answer
 
 
 class State:
-    """One replica, with a log that commits at once.
+    """One replica, with a log that commits immediately.
 
     Attributes:
+
         replica: The replica.
         index: The index of the last entry.
-        token: The secret by which it is asked.
+        token: The token secret that requests use.
     """
 
     def __init__(self) -> None:
@@ -31,5 +32,5 @@ class State:
         return read_answer(self.replica._change(self.index, entry, 1000 * self.index))
 
     def read(self, function: Callable[..., Found], *arguments: Any) -> Found:
-        """Return what a read finds."""
+        """Execute a read, and return its result."""
         return self.replica.read(Call(name_of(function), arguments, self.token, 0.0))

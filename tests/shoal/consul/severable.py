@@ -21,18 +21,18 @@ from shoal.consul.command.main import run
 
 
 class Network:
-    """What lies between this process and others."""
+    """The network between this process and its peers."""
 
     def __init__(self) -> None:
         self.is_cut = False
         self.broken: set[asyncio.Transport] = set()
 
     def cut(self, *_: object) -> None:
-        """Lose everything from now on."""
+        """Start dropping all traffic."""
         self.is_cut = True
 
     def heal(self, *_: object) -> None:
-        """Lose nothing any more."""
+        """Stop dropping traffic, and abort the connections that lost data."""
         self.is_cut = False
         while self.broken:
             self.broken.pop().abort()
@@ -42,7 +42,7 @@ NETWORK = Network()
 
 
 class Lossy:
-    """A transport, or a protocol, that loses what comes while the network is cut."""
+    """Base class of transport and protocol wrappers that drop data during a partition."""
 
     def __init__(self, inner: Any, transport: Any = None) -> None:
         self._inner = inner
@@ -58,7 +58,7 @@ class Lossy:
 
 
 class LossyTransport(Lossy):
-    """What a protocol writes to."""
+    """A transport wrapper that drops outgoing data."""
 
     def write(self, data: bytes) -> None:
         if self._passes():
@@ -70,7 +70,7 @@ class LossyTransport(Lossy):
 
 
 class LossyProtocol(Lossy):
-    """What a transport reads for."""
+    """A protocol wrapper that drops incoming data."""
 
     def connection_made(self, transport: Any) -> None:
         self._transport = transport
@@ -86,7 +86,7 @@ class LossyProtocol(Lossy):
 
 
 class LossyLoop(asyncio.SelectorEventLoop):
-    """Has everything but HTTP go through the network."""
+    """An event loop that routes all traffic except HTTP through `Network`."""
 
     async def create_connection(self, protocol_factory: Any, *args: Any, **options: Any) -> Any:
         transport, protocol = await super().create_connection(
@@ -109,12 +109,12 @@ class LossyLoop(asyncio.SelectorEventLoop):
 
 
 def lossy(factory: Callable[[], Any]) -> Callable[[], Any]:
-    """Return what makes the same protocols behind the network."""
+    """Wrap a protocol factory so that its protocols use `Network`."""
     return lambda: LossyProtocol(factory())
 
 
 class Policy(asyncio.DefaultEventLoopPolicy):
-    """Has `asyncio.run` use that loop."""
+    """An event loop policy that makes `asyncio.run` use `LossyLoop`."""
 
     def new_event_loop(self) -> asyncio.AbstractEventLoop:
         return LossyLoop()

@@ -51,7 +51,7 @@ QUESTIONS = (
 
 
 def ask(url: str, method: str = "GET", body: Any = None) -> Any:
-    """Make a request; return what is in the answer."""
+    """Send a request, and return the response body."""
     data = body if isinstance(body, bytes | None) else json.dumps(body).encode()
     request = Request(url, data, {"X-Consul-Token": TOKEN}, method=method)
     try:
@@ -63,7 +63,7 @@ def ask(url: str, method: str = "GET", body: Any = None) -> Any:
 
 
 def use(url: str) -> None:
-    """Change all that is stored, in each way that there is."""
+    """Run a workload that writes every kind of stored data."""
 
     def put(path: str, body: Any = None) -> Any:
         answer = ask(url + path, "PUT", body)
@@ -109,7 +109,7 @@ def use(url: str) -> None:
 
 
 def answers(url: str) -> dict[str, Any]:
-    """Return what a server says to all questions."""
+    """Return the server's response to each path in `QUESTIONS`."""
     return {question: ask(url + question) for question in QUESTIONS}
 
 

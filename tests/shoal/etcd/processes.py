@@ -14,14 +14,15 @@ from tests.shoal.ports import free_port
 
 
 class Cluster:
-    """Several servers, each of which may be killed.
+    """Several server processes, each of which may be killed.
 
     Args:
-        directory: Where they keep their data and logs.
-        size: How many there are.
-        restore: A snapshot to begin with.
-        program: The command that starts a server, ours by default.
-        flags: Further flags of all servers.
+
+        directory: The directory for the servers' data and logs.
+        size: The number of servers.
+        restore: A snapshot to restore before starting.
+        program: The command that starts a server; `shoal etcd` by default.
+        flags: Additional flags for all servers.
     """
 
     def __init__(
@@ -52,7 +53,7 @@ class Cluster:
         self.peers.append(free_port())
 
     def launch(self, number: int, *flags: str) -> subprocess.Popen[bytes]:
-        """Start a server, on the data that it has."""
+        """Start a server with its existing data directory."""
         peers = [f"{self.scheme}://127.0.0.1:{port}" for port in self.peers]
         names = [f"n{each}={url}" for each, url in enumerate(peers)]
         client = f"http://127.0.0.1:{self.clients[number]}"
@@ -71,7 +72,7 @@ class Cluster:
         return ",".join(f"127.0.0.1:{port}" for port in self.clients)
 
     def ctl(self, *words: str, at: int | None = None, seconds: float = 60) -> str:
-        """Run `etcdctl` until it succeeds, perhaps for one server; return what it prints."""
+        """Run `etcdctl` until it succeeds, and return its output. `at` selects one server."""
         deadline = time.monotonic() + seconds
         while True:
             done = self.run(*words, at=at)
@@ -88,7 +89,7 @@ class Cluster:
         return subprocess.run(line, env=environment, capture_output=True, text=True, check=False)
 
     def leader(self) -> int:
-        """Return the number of the server that leads."""
+        """Return the leader's number."""
         while True:
             lines = self.run("endpoint", "status").stdout.splitlines()
             for line in lines:
@@ -98,7 +99,7 @@ class Cluster:
             time.sleep(0.1)
 
     def close(self) -> None:
-        """End all servers."""
+        """Kill all servers."""
         for process in self.processes:
             process.send_signal(signal.SIGKILL)
         for process in self.processes:

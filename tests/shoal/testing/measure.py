@@ -18,7 +18,7 @@ from tests.shoal.testing.mistakes import Case, Program, run
 
 
 def first_failure(case: Case, program: Program, seeds: range) -> tuple[int | None, str]:
-    """Return the first seed with which a program fails, and how; None if it passes all."""
+    """Return the first failing seed and its error message, or `(None, "")` if all seeds pass."""
     for seed in seeds:
         try:
             run(program, case.promise, seed)

@@ -22,18 +22,18 @@ Promise = Callable[[Cluster], Awaitable[None] | None]
 
 @frozen
 class Case:
-    """A program, and a mistake in it.
+    """A correct program and a bug to plant in it.
 
     Attributes:
-        program: The program, which is right.
-        promise: Its test.
-        mistake: What the wrong one does.
-        source: A public report of such a mistake.
-        changes: What to replace in the program, each with its replacement.
-        moved: A line that comes too early in the wrong one, and the line that it should follow;
-            both by how they begin.
-        part: The function that has the mistake, if it isn't the program itself.
-        seed: A seed that found the mistake when this was written.
+
+        program: The correct program.
+        promise: The program's test.
+        mistake: A description of the bug.
+        source: A public report of such a bug.
+        changes: Pairs of source text and its replacement.
+        moved: The prefixes of two lines. The first line is moved in front of the second.
+        part: The function to modify, if it is not the program itself.
+        seed: A seed that detected the bug when the case was written.
     """
 
     program: Program
@@ -52,7 +52,7 @@ class Case:
         return self.program.__module__.rpartition(".")[2] if name == "main" else name
 
     def wrong(self) -> Program:
-        """Return the program with its mistake."""
+        """Return the program with the bug planted."""
         text = inspect.getsource(self.part or self.program)
         if self.moved is not None:
             text = _move(text, *self.moved)
@@ -74,7 +74,7 @@ class Case:
 
 
 def _replace(text: str, old: str, new: str) -> str:
-    """Replace what a program has once; further lines get the same indentation."""
+    """Replace text that occurs exactly once, and indent any additional lines to match."""
     assert text.count(old) == 1, f"it is there {text.count(old)} times: {old}"
     before, _, after = text.partition(old)
     line = before.rpartition("\n")[2]
@@ -88,7 +88,7 @@ def _move(text: str, line: str, to: str) -> str:
 
 
 async def one_by_one(node: shoal.Node, *operations: Operation) -> None:
-    """Do what `transact` does, but not in one step."""
+    """Execute a transaction's operations one at a time, without atomicity."""
     for operation in operations:
         await node.transact(operation)
 

@@ -14,25 +14,25 @@ def once(cluster: Cluster) -> None:
 
 
 def whole(cluster: Cluster) -> None:
-    """No money is lost or made."""
+    """The total amount of money never changes."""
     assert set(cluster.printed) == {"100"}
 
 
 def same(cluster: Cluster) -> None:
-    """In the end all know the same."""
+    """All hosts report the same final value."""
     last = dict(line.split(" ", 1) for line in cluster.printed)
     assert set(last) == set(cluster.hosts)
     assert len(set(last.values())) == 1
 
 
 def one_followed(cluster: Cluster) -> None:
-    """In the end all follow the same server."""
+    """All hosts finally report the same leader."""
     same(cluster)
     assert cluster.printed[-1].split()[-1] in cluster.hosts
 
 
 def all_there(cluster: Cluster) -> None:
-    """In the end all find all services."""
+    """Every host finally discovers all services."""
     last = dict(line.split(" ", 1) for line in cluster.printed)
     everybody = " ".join(f"services/{host}" for host in cluster.hosts)
     assert last == dict.fromkeys(cluster.hosts, everybody)
@@ -44,7 +44,7 @@ def all_done(cluster: Cluster) -> None:
 
 
 def all_done_in_the_end(cluster: Cluster) -> None:
-    """Every task that was ordered is done."""
+    """Every submitted task is completed."""
     tasks = defaultdict(set)
     for line in cluster.printed:
         event, task, *_ = line.split()
@@ -54,7 +54,7 @@ def all_done_in_the_end(cluster: Cluster) -> None:
 
 
 def one_at_a_time(cluster: Cluster) -> None:
-    """Terms only rise: who led before leads no more."""
+    """Terms never decrease, so a deposed leader does no more work."""
     terms = [int(line.split()[0]) for line in cluster.printed]
     assert terms == sorted(terms)
     assert terms
@@ -68,7 +68,7 @@ def no_gap(cluster: Cluster) -> None:
 
 
 def each_step_once(cluster: Cluster) -> None:
-    """After thirty steps all have the sum of them."""
+    """After thirty steps, every host reports the sum of all steps."""
     assert cluster.printed == [str(100 + sum(range(31)))] * len(cluster.printed)
     assert len(cluster.printed) >= len(cluster.hosts)
 
@@ -84,14 +84,14 @@ def all_sent(cluster: Cluster) -> None:
 
 
 def still_answered(cluster: Cluster) -> None:
-    """Until the end everybody gets answers."""
+    """Every host continues to receive responses until the end."""
     last = {name: int(time) for name, time in map(str.split, cluster.printed)}
     assert set(last) == set(cluster.hosts)
     assert max(last.values()) - min(last.values()) < 20
 
 
 def all_read(cluster: Cluster) -> None:
-    """Everybody has read every line."""
+    """All hosts have read the same set of lines."""
     read = defaultdict(set)
     for line in cluster.printed:
         name, entry = line.split()
@@ -100,7 +100,7 @@ def all_read(cluster: Cluster) -> None:
 
 
 def always_known(cluster: Cluster) -> None:
-    """Nobody has to log in twice."""
+    """No user has to log in twice."""
     assert set(cluster.printed) == {"Welcome"}
 
 
@@ -119,7 +119,7 @@ def charged_once(cluster: Cluster) -> None:
 
 
 def flight_and_hotel(cluster: Cluster) -> None:
-    """Who flies has a hotel, and who has none doesn't fly."""
+    """Every trip with a flight has exactly one hotel outcome: "hotel" or "no hotel"."""
     booked = defaultdict(set)
     for line in cluster.printed:
         trip, what = line.split(" ", 1)
@@ -129,18 +129,18 @@ def flight_and_hotel(cluster: Cluster) -> None:
 
 
 def two_at_most(cluster: Cluster) -> None:
-    """Not more than two use it; who stood still for long may find that its own time is over."""
+    """At most two hosts use the resource. A host that was paused may find its slot expired."""
     assert set(cluster.printed) <= {"0", "1", "2"}
     assert cluster.printed
 
 
 def three_at_most(cluster: Cluster) -> None:
-    """Nothing comes more than three times."""
+    """The most frequent output line occurs exactly three times."""
     assert max(Counter(cluster.printed).values()) == 3
 
 
 def all_together(cluster: Cluster) -> None:
-    """Who begins a round finds that all have begun the last one."""
+    """No host begins a round before all hosts have begun the previous round."""
     begun = dict.fromkeys(cluster.hosts, 0)
     for line in cluster.printed:
         name, number = line.split()
@@ -150,7 +150,7 @@ def all_together(cluster: Cluster) -> None:
 
 
 def one_out(cluster: Cluster) -> None:
-    """Nobody is taken out of service before the last one is back."""
+    """At most one host is out of service at a time."""
     out = None
     for line in cluster.printed:
         name, event = line.split()
@@ -160,16 +160,16 @@ def one_out(cluster: Cluster) -> None:
 
 
 def one_in_each_slot(cluster: Cluster) -> None:
-    """No slot is used by two."""
+    """No slot has two holders at the same time."""
     cluster.check_one_holder(r"uses slot (\d)", r"leaves slot (\d)")
 
 
 def nothing_undone(cluster: Cluster) -> None:
-    """What was written is there."""
+    """Every completed write remains visible."""
     assert set(cluster.printed) == {"True"}
 
 
 def all_upgraded(cluster: Cluster) -> None:
-    """In the end all know that everybody has the new version."""
+    """Every host finally sees that all hosts have the new version."""
     last = dict(line.split(" ", 1) for line in cluster.printed)
     assert last == dict.fromkeys(cluster.hosts, str([(host, "2") for host in cluster.hosts]))

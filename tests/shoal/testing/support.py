@@ -11,7 +11,7 @@ from shoal.testing.sim.trace import Event, Kind
 
 
 def record(cluster, at, host, text):
-    """Add an event to a cluster's trace, given its text in the story."""
+    """Add an event to a cluster's trace, given its text in `cluster.story`."""
     kind = next(kind for kind in Kind if text.startswith(kind.value.removesuffix("{}")))
     detail = text.removeprefix(kind.value.removesuffix("{}"))
     cluster._world.trace.add(Event(at, host, kind, detail))
@@ -36,7 +36,7 @@ def failure(program, *faults, **options):
 
 
 def story(cluster):
-    """Return the story without its times."""
+    """Return the lines of `cluster.story` without their times."""
     return [f"{host} {text}" for _, host, text in cluster.story]
 
 

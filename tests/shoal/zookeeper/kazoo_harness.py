@@ -22,7 +22,7 @@ os.environ.setdefault("ZOOKEEPER_VERSION", "3.8.0")
 
 
 class Server:
-    """One server, with the names of kazoo's `ManagedZooKeeper`."""
+    """One server, with the interface of kazoo's `ManagedZooKeeper`."""
 
     def __init__(self) -> None:
         self._stack = ExitStack()
@@ -32,19 +32,19 @@ class Server:
         self.running = True
 
     def run(self) -> None:
-        """Start it, if it was stopped."""
+        """Start the server if it is stopped."""
         if not self.running:
             self._server.start()
             self.running = True
 
     def stop(self) -> None:
-        """Stop it."""
+        """Stop the server."""
         if self.running:
             self._server.stop()
             self.running = False
 
     def terminate(self) -> None:
-        """End it for good."""
+        """Stop the server permanently."""
         self._stack.close()
 
 
@@ -61,16 +61,16 @@ class Ensemble:
         return self._servers[number]
 
     def start(self) -> None:
-        """Start what was stopped."""
+        """Start any stopped servers."""
         for server in self:
             server.run()
 
     def get_logs(self) -> list[str]:
-        """Return nothing: pytest shows our log."""
+        """Return no logs, because pytest already captures the server's log."""
         return []
 
     def terminate(self) -> None:
-        """End all servers; the next class of tests gets new ones."""
+        """Stop all servers; the next test class gets new ones."""
         _ensemble.clear()
         for server in self:
             server.terminate()
@@ -90,6 +90,6 @@ kazoo.testing.harness.get_global_cluster = get_global_cluster
 
 
 def pytest_unconfigure() -> None:
-    """End the ensemble."""
+    """Stop the ensemble."""
     for each in tuple(_ensemble):
         each.terminate()

@@ -37,7 +37,7 @@ def packed(op: int, fields: Any) -> bytes:
 
 
 def unpacked(fields: Any) -> bytes | None:
-    """Return recorded data."""
+    """Return the data of a recorded request, expanding abbreviated values."""
     text = fields.get("data")
     if text is None or not text.startswith("~"):
         return None if text is None else text.encode()

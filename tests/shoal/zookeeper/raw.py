@@ -153,5 +153,5 @@ class Client:
 
 
 def connect(port, **options):
-    """Return a client as soon as the server gives a session."""
+    """Return a client as soon as the server accepts a session."""
     return wait_for(lambda: Client(port, **options))
