@@ -1,9 +1,9 @@
-"""An entry of the store: the internal immutable record, and the public `Entry`.
+"""The two representations of a key-value pair: the internal `Record` and the public `Entry`.
 
-Records are plain tuples. A tuple of strings, bytes and numbers is created three times as fast as an
-instance of the smallest class. The garbage collector also stops tracking such a tuple, so a million
-records cause no collection pause. The constants in this module name the positions of a record's
-fields. An `Entry` is built from a record only when a caller needs the entry.
+Records are plain tuples. Creating a tuple of strings, bytes and numbers is three times as fast as
+instantiating even a minimal class. The garbage collector also stops tracking such a tuple, so a
+million records cause no collection pause. The constants in this module name the positions of a
+record's fields. An `Entry` is built from a record only when a caller needs the entry.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from typing import Final, NamedTuple, TypeAlias
 LockAndTtl: TypeAlias = tuple[int, str, int, str, int | None]
 
 # The stored form of an entry: (key, value, flags, create_revision, mod_revision, version,
-# lock_and_ttl, sequence, directory). The sequence is the position of the change in the history,
-# counted from the store's first change. The directory is a local number (see `Directories`) and is
-# the only field that may differ between replicas.
+# lock_and_ttl, sequence, directory). `sequence` is the position of the key's last change among all
+# changes ever made to the store. `directory` is the number of the key's directory (see
+# `Directories`), and is the only field that may differ between replicas.
 Record: TypeAlias = tuple[str, bytes, int, int, int, int, LockAndTtl | None, int, int]
 
 KEY: Final = 0
@@ -40,7 +40,8 @@ NO_LOCK_AND_TTL: Final[LockAndTtl] = (0, "", 0, "", None)
 # The trailing fields of an `Entry` that has no lock, no TTL and therefore no deadline.
 BARE: Final = (*NO_LOCK_AND_TTL, None)
 
-#: The tuple constructor. `Entry(...)` takes twice as long, because it binds its arguments.
+#: The tuple constructor. Calling `Entry(...)` takes twice as long, because the call binds each
+#: argument to a named parameter.
 new_tuple: Final = tuple.__new__
 
 
@@ -55,18 +56,21 @@ class Entry(NamedTuple):
             `kvstore.keys`).
         value: Opaque bytes.
         flags: An opaque number set by the client, 0 to 2**64 - 1.
-        create_revision: Index of the command that most recently created the key.
-        mod_revision: The index of the last command that changed the key. A `cas` condition is
-            compared with this value.
+        create_revision: The revision at which the key was most recently created.
+        mod_revision: The revision of the last change to the key. A compare-and-swap (a command's
+            `cas` field) compares its expected revision with this value.
         version: Number of revisions that changed the key since its creation, starting at 1.
         lock_count: Number of times that the key has been locked since its creation.
-        lock_session: The session that holds the lock, or "".
-        lock_revision: Index of the command that acquired the current lock, or 0. This is the
-            fencing token.
-        owner: The session that owns the key, or "". The key is deleted when that session ends.
-        ttl: Milliseconds from the last write or touch to the deletion of the key, or None.
-        expires: Logical time in milliseconds at which the key expires. None if the key has no TTL,
-            and in historical reads.
+        lock_session: The ID of the session that holds the key's lock, or "" if the key is not
+            locked.
+        lock_revision: The revision at which the current lock was acquired, or 0 if the key is not
+            locked. This revision is the lock's fencing token.
+        owner: The ID of the session that owns the key, or "" if the key has no owner. The key is
+            deleted when the owning session ends.
+        ttl: The key's TTL in milliseconds, counted from the last write or `Touch` command, or None
+            if the key has no TTL.
+        expires: Logical time in milliseconds at which the key expires. The value is None if the key
+            has no TTL or was read at a past revision.
     """
 
     key: str
@@ -84,7 +88,7 @@ class Entry(NamedTuple):
 
 
 def make_entry(record: Record, expires: int | None = None) -> Entry:
-    """Return the entry that a record describes.
+    """Convert a `Record`, the internal tuple for one key, to a public `Entry`.
 
     >>> make_entry(("key", b"value", 0, 7, 9, 2, None, 1, -1)).mod_revision
     9
@@ -104,7 +108,7 @@ def make_lock_and_ttl(
 
 
 def ttl_of(record: Record | None) -> int | None:
-    """Return the TTL of a key, or None if the key has no TTL or is absent."""
+    """Return a record's TTL in milliseconds, or None if `record` is None or has no TTL."""
     lock_and_ttl = None if record is None else record[LOCK_AND_TTL]
     return None if lock_and_ttl is None else lock_and_ttl[TTL]
 
@@ -119,10 +123,13 @@ def unlocked(lock_and_ttl: LockAndTtl) -> LockAndTtl | None:
 
 
 def shared(record: Record | None) -> object:
-    """Return a record without its directory number, the only field that is local to a replica."""
+    """Return the fields of `record` that are equal on all replicas, or None if `record` is None.
+
+    Only the last field, the directory number, is omitted.
+    """
     return None if record is None else record[:DIRECTORY]
 
 
 def all_shared(records: tuple[Record, ...]) -> object:
-    """Return the result of `shared` for each record."""
+    """Return the records without their directory numbers, which may differ between replicas."""
     return tuple(map(shared, records))

@@ -1,8 +1,9 @@
 """The exceptions of this package. A call that raises one of them has changed nothing.
 
-Commands from a log never raise: they return a refusal (`kvstore.refusals`), which is the same on
-every replica. An exception means that the calling program made a mistake, or that a direct read,
-such as `Store.get`, requested a revision that is not available.
+A command from a replicated log never raises an exception when it fails. The command returns a
+`Refusal` (see `kvstore.refusals`), which is the same on every replica. An exception means that the
+calling program made a mistake, or that a direct read, such as `Store.get`, requested a revision
+that is not available.
 """
 
 from __future__ import annotations
@@ -13,11 +14,12 @@ class KvstoreError(Exception):
 
 
 class StaleIndex(KvstoreError):
-    """The index of a command is not greater than the last applied index.
+    """A command's log index is not greater than the last log index that the store applied.
 
     Attributes:
-        index: The index that was given.
-        applied_index: The last index applied; the next must be greater.
+        index: The log index of the rejected command.
+        applied_index: The last log index that the store applied; the next command needs a greater
+            index.
     """
 
     def __init__(self, index: int, applied_index: int) -> None:
@@ -50,7 +52,7 @@ class FutureRevision(KvstoreError):
 
     Attributes:
         revision: The requested revision.
-        applied_index: The newest index at which the store can be read.
+        applied_index: The newest revision at which the store can be read.
     """
 
     def __init__(self, revision: int, applied_index: int) -> None:
@@ -102,11 +104,14 @@ class TooManyWatches(KvstoreError):
 # Applications put the messages of the next two errors into replicated results, which must be equal
 # on servers of different releases. The wording of those messages therefore must not change.
 class ImportRefused(KvstoreError):
-    """The imported rows are invalid: a row is malformed, missing, duplicated or out of order."""
+    """A snapshot or export cannot be imported into a store.
+
+    For example, a row of the exported state is malformed, missing, duplicated or out of order.
+    """
 
 
 class DecodeError(KvstoreError):
-    """The bytes are not a command, a result or a snapshot of a known version.
+    """The bytes cannot be decoded as a command, a result or a snapshot of a supported version.
 
     Attributes:
         reason: A short, stable label for metrics, such as `truncated` or `too-large`.

@@ -1,10 +1,11 @@
 r"""Key order (by code point), prefix ranges and hidden keys.
 
 A server built on a store often has internal state, such as counters, a catalog or tokens, that must
-be replicated with the store. The server can write that state under hidden keys. A hidden key begins
-with NUL and must be inside a directory, such as "\0catalog/nodes/web-1". Hidden keys support every
-operation. However, selections, watches, indexes and quotas that cover the whole store (the prefix
-"", or a range that starts at "") exclude hidden keys.
+be replicated with the store. The server can store its internal state under hidden keys. A hidden
+key begins with NUL and must be inside a directory, such as "\0catalog/nodes/web-1". Hidden keys
+support every operation. However, hidden keys are excluded from range operations, watches,
+blocking-query indexes and quotas that cover the whole store (the prefix "", or a range that starts
+at "").
 
 >>> from kvstore import Put, Store, Txn
 >>> store = Store()
@@ -15,11 +16,11 @@ True
 >>> store.index_below("\0example/")  # the index to answer and to wait with, for one table
 1
 
-- To keep a counter, use the key's `version`: `Put(key, value, force=True)` increments it and
-  creates a revision even if the value is unchanged.
-- With access control enabled, an actor needs write permission on the `operator` resource to access
-  hidden keys, regardless of the actor's key rules.
-- Releases that predate hidden keys refuse snapshots that contain them.
+- To implement a counter, use a key's `version`: `Put(key, value, force=True)` increments the
+  version and creates a revision even if the value is unchanged.
+- With access control enabled, a client's ACL token needs write permission on the `operator`
+  resource to access hidden keys, regardless of the token's rules for keys.
+- A Shoal release without support for hidden keys rejects a snapshot that contains hidden keys.
 """
 
 from __future__ import annotations
@@ -35,7 +36,8 @@ VISIBLE: Final = "\x01"
 def first_of(low: str) -> str:
     r"""Return the first key that a range starting at `low` can select.
 
-    The result is `low`, except that "" becomes `VISIBLE`, so that hidden keys are excluded.
+    The result is `low` unless `low` is "". For "", the result is `VISIBLE`, the smallest string
+    that sorts after all hidden (NUL-prefixed) keys, so that the range excludes hidden keys.
 
     >>> first_of(""), first_of("web/")
     ('\x01', 'web/')

@@ -1,7 +1,8 @@
-"""Equality, hashing and `repr` for plain values, derived from their fields.
+"""Equality, hashing and `repr` for attrs value classes, computed from the classes' fields.
 
-attrs can generate these methods for each class, but generating them for about fifty classes takes
-longer than the rest of a short command-line run. None of the methods is on a hot path.
+attrs can generate these methods for each class, but generating them at import time for about fifty
+classes takes longer than all the other work of a short command-line invocation. None of the methods
+is on a hot path.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Refusals: results that describe why a command failed.
 
-A refusal is the same on every replica. A refused command changes only the applied index and the
-clock. Each refusal has a stable `code` for programs, and `str()` returns an explanation.
+A refusal is the same on every replica. A refused command changes nothing in the store except the
+last applied log index and the logical clock. Each refusal has a stable `code` for programs, and
+`str()` returns an explanation.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from kvstore.plain import Plain
 
 
 class Refusal(Plain):
-    """Base of all refusals. A refusal is falsy.
+    """Base class of the results that report a failed command. A refusal is falsy.
 
     Every other result is truthy, except a `TxnOk` whose `when` checks failed.
 
@@ -37,7 +38,7 @@ class CasMismatch(Refusal):
 
     Attributes:
         key: The key.
-        expected: The expected `mod_revision`; 0 means absent.
+        expected: The expected `mod_revision`, or 0 if the key was expected not to exist.
         current: The current entry, or None if the key is absent.
     """
 
@@ -57,7 +58,7 @@ class VersionMismatch(Refusal):
 
     Attributes:
         key: The key.
-        expected: The expected `version`; 0 means absent.
+        expected: The expected `version`, or 0 if the key was expected not to exist.
         current: The current entry, or None if the key is absent.
     """
 
@@ -124,7 +125,7 @@ class Held(Refusal):
 class Delayed(Refusal):
     """The lock cannot be acquired yet, because a lock delay is in effect.
 
-    The delay began when the previous holder's session ended without releasing the lock.
+    The lock delay began when the previous holder's session ended while it still held the lock.
 
     Attributes:
         key: The key.
@@ -282,11 +283,11 @@ class TooLarge(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class QuotaExceeded(Refusal):
-    """A subtree would hold more than its quota allows.
+    """The command would make the keys under a prefix exceed their quota on key count or size.
 
     Attributes:
         prefix: The quota's prefix.
-        what: "keys" or "bytes".
+        what: The unit of the exceeded limit: "keys" or "bytes".
         limit: The maximum number of keys or bytes that the quota allows.
         wanted: The number of keys or bytes that the subtree would hold after the command.
     """
@@ -299,7 +300,7 @@ class QuotaExceeded(Refusal):
 
     @property
     def over_by(self) -> int:
-        """The amount by which the subtree would exceed the limit."""
+        """The number of keys or bytes (see `what`) by which the quota would be exceeded."""
         return self.wanted - self.limit
 
     def __str__(self) -> str:
@@ -311,11 +312,11 @@ class QuotaExceeded(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class OverAlready(Refusal):
-    """A new quota is lower than the current size of its subtree.
+    """A quota cannot be set, because the keys under its prefix already exceed the new limit.
 
     Attributes:
         prefix: The quota's prefix.
-        what: "keys" or "bytes".
+        what: The unit of the exceeded limit: "keys" or "bytes".
         limit: The number of keys or bytes that the new quota would allow.
         current: The number of keys or bytes that the subtree holds.
     """
@@ -332,12 +333,12 @@ class OverAlready(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Denied(Refusal):
-    """The actor lacks permission for the operation.
+    """The ACL token with which the command was issued lacks permission for the operation.
 
     Attributes:
         operation: The denied operation, such as "put".
-        label: The target of the operation: a key, the first key of a range, or the node of a
-            session. The label is "" for an operation on the whole store.
+        label: The target of the operation: a key, the first key of a range, or the name of the node
+            that a session belongs to. The label is "" for an operation on the whole store.
         reason: A description of the rule and policy that denied the operation.
     """
 
@@ -355,7 +356,8 @@ class TooManyOperations(Refusal):
     """A transaction has more operations and checks than the configuration allows.
 
     Attributes:
-        limit: The maximum number, including nested operations and checks.
+        limit: The maximum total number of operations and checks, including those in nested
+            transactions.
         got: The number of operations and checks counted, which may be less than the total. The
             store counts one nesting level at a time and stops once the limit is exceeded.
     """
@@ -385,7 +387,7 @@ class TooDeep(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Malformed(Refusal):
-    """A field of the command has the wrong type, is out of range, or conflicts with another.
+    """A field of the command has the wrong type, is out of range, or conflicts with another field.
 
     Attributes:
         field: The name of the field.
@@ -405,7 +407,7 @@ class Unsupported(Refusal):
     """The store does not recognise this command, or `Config.feature_level` is too low for it.
 
     Attributes:
-        kind: The command's kind.
+        kind: The name of the unsupported command type or feature.
         reason: Why the command is unsupported.
     """
 
@@ -419,13 +421,13 @@ class Unsupported(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class TxnError(Plain):
-    """One refusal in a transaction.
+    """The failure of one operation or check in a transaction, with its location.
 
     Attributes:
         path: The location of the operation: a branch and a position for each nesting level, such as
             `("then", 2, "otherwise", 0)`. A malformed check has a path like `("when", 0)`. The path
             is empty if the whole transaction was refused, for example by a quota.
-        refusal: The refusal.
+        refusal: The `Refusal` that describes why the operation failed.
     """
 
     path: tuple[str | int, ...]
@@ -445,8 +447,8 @@ class TxnFailed(Refusal):
     """A transaction had no effect, because at least one of its operations was refused.
 
     Attributes:
-        errors: Every refusal in the order of execution. A later refusal may be caused by an earlier
-            one.
+        errors: A `TxnError` for each failed operation, in execution order. An operation may have
+            failed only because an earlier operation failed.
     """
 
     code = "txn_failed"

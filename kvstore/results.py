@@ -1,8 +1,8 @@
 """The results of successful commands, and `Applied`, which `Store.apply` returns.
 
-Results hold the store's immutable records and build an `Entry` only on request, because most
-results are never inspected. For speed, single-key results are not frozen classes; never assign to
-their fields.
+Results hold the store's internal `Record` tuples, and convert a record to an `Entry` only when the
+caller accesses the entry, because most results are never inspected. For speed, single-key results
+are not frozen classes; never assign to their fields.
 """
 
 from __future__ import annotations
@@ -32,9 +32,11 @@ class PutOk:
 
     Attributes:
         record: The key's current record.
-        previous_record: The replaced record, if it was requested and the key existed.
-        created: Whether the key was absent.
-        expires: Logical time in milliseconds at which the key expires, or None.
+        previous_record: The key's record before the write, or None if the key did not exist or the
+            command did not set `want_previous`.
+        created: Whether the write created the key.
+        expires: Logical time in milliseconds at which the key expires, or None if the key has no
+            TTL.
     """
 
     record: Record = attrs.field(eq=shared)
@@ -44,7 +46,7 @@ class PutOk:
 
     @property
     def key(self) -> str:
-        """The key that was written, including any sequence number."""
+        """The key that was written, including any sequence number that `Create` appended."""
         return self.record[KEY]
 
     @property
@@ -54,7 +56,7 @@ class PutOk:
 
     @property
     def previous(self) -> Entry | None:
-        """The replaced entry, if it was requested and the key existed."""
+        """The entry before the write; None if the key was absent or `want_previous` was not set."""
         return _entry_or_none(self.previous_record)
 
 
@@ -64,9 +66,11 @@ class DeleteOk:
 
     Attributes:
         count: The number of keys deleted, 0 or more.
-        previous_records: The records of the deleted keys, if they were requested.
-        next: The first key not deleted because of the limit, or None. Pass it as `start` to
-            continue.
+        previous_records: The records of the deleted keys; empty unless the command set
+            `want_previous`.
+        next: The first key that was not deleted because the command's `limit` was reached, or None
+            if no selected key remains. To continue, pass this key as `start` of another
+            `DeleteRange`.
     """
 
     count: int
@@ -75,13 +79,13 @@ class DeleteOk:
 
     @property
     def previous(self) -> tuple[Entry, ...]:
-        """The deleted entries in key order, if they were requested."""
+        """The deleted entries in key order; empty unless the command set `want_previous`."""
         return tuple(map(make_entry, self.previous_records))
 
 
 @attrs.frozen
 class TouchOk:
-    """The TTL of keys was restarted.
+    """The result of a `Touch` command, which restarts the TTL of keys.
 
     Attributes:
         count: The number of keys whose TTL was restarted.
@@ -98,11 +102,11 @@ class Fencing:
 
     Attributes:
         key: The key of the lock.
-        lock_count: Number of times that the lock has been acquired since its key was created. The
-            count restarts when the key is deleted, so use `revision` to order the holders if the
-            key can be deleted.
+        lock_count: Number of times that the lock has been acquired since its key was created.
+            Deleting the key resets the count, so if the key may be deleted, compare `revision`
+            instead to determine which holder is later.
         session: The session that holds the lock.
-        revision: The index of the command that acquired the lock. The revision increases with every
+        revision: The revision at which the lock was acquired. The revision increases with every
             acquisition, regardless of how the previous lock was released and even if the key was
             deleted.
     """
@@ -115,12 +119,13 @@ class Fencing:
 
 @attrs.define(unsafe_hash=True)
 class LockOk:
-    """The session holds the lock.
+    """The result of a successful `Lock` command: the requesting session holds the key's lock.
 
     Attributes:
         record: The record of the locked key.
         fresh: Whether the lock was newly acquired; False if the session already held it.
-        expires: Logical time in milliseconds at which the key expires, or None.
+        expires: Logical time in milliseconds at which the key expires, or None if the key has no
+            TTL.
     """
 
     record: Record = attrs.field(eq=shared)
@@ -148,7 +153,8 @@ class UnlockOk:
     Attributes:
         record: The record of the key, or its final record if the key was deleted.
         deleted: Whether the key was deleted.
-        expires: Logical time in milliseconds at which the key expires, or None.
+        expires: Logical time in milliseconds at which the key expires, or None if the key has no
+            TTL.
     """
 
     record: Record = attrs.field(eq=shared)
@@ -163,18 +169,18 @@ class UnlockOk:
 
 @attrs.frozen
 class CheckOk:
-    """A check passed.
+    """The result of a `Check` operation whose condition was true.
 
     Attributes:
-        record: The record that was compared; None if the key was absent or the check used a
-            selection.
+        record: The record that was compared; None if the key was absent, or if the check applied to
+            a prefix or range of keys.
     """
 
     record: Record | None = attrs.field(eq=shared)
 
     @property
     def entry(self) -> Entry | None:
-        """The entry that was compared."""
+        """The entry that was compared; None for an absent key or a check of a range of keys."""
         return _entry_or_none(self.record)
 
 
@@ -184,8 +190,10 @@ class GetOk:
 
     Attributes:
         record: The key's record, or None if the key is absent.
-        expires: Logical time in milliseconds at which the key expires, or None.
-        index: The index of the last change of the key, as returned by `Store.index_of`.
+        expires: Logical time in milliseconds at which the key expires, or None if the key has no
+            TTL.
+        index: The revision of the key's last change, as returned by `Store.index_of`, for use in a
+            blocking query.
         revision: The revision that was read.
     """
 
@@ -202,25 +210,27 @@ class GetOk:
 
 @attrs.define(unsafe_hash=True)
 class RangeOk:
-    """The result of reading a selection.
+    """The result of reading the keys under a prefix or in a range.
 
     Attributes:
-        records: The records in order. With `keys_only` their values are empty.
-        count: The number of keys in the whole selection that the actor may read, at the revision
-            read. Limits and filters do not affect the count.
+        records: The records of the returned keys, in the requested sort order. The values are empty
+            if the command set `keys_only`.
+        count: The total number of keys in the prefix or range, at `revision`, that the caller has
+            permission to read. Limits and filters do not affect the count.
         next: The last key returned, if a limit truncated a result sorted by key; otherwise None.
-            Pass it as `after` to continue.
+            To read the next page, pass this value as the command's `after`.
         more: Whether a limit truncated the result.
         index: The index to pass to a blocking query that waits for the selected keys to change. The
             index is at least the revision of the last change to those keys, and is lower than the
             revision of any future change.
         revision: The revision that was read.
-        filtered: Whether keys that the actor may not read were omitted; always false for the
-            anonymous actor. Like Consul's header X-Consul-Results-Filtered-By-ACLs, this flag
-            reveals that such keys exist.
+        filtered: Whether keys were omitted because the caller lacks permission to read them; always
+            false for an anonymous caller. Like Consul's header X-Consul-Results-Filtered-By-ACLs,
+            this flag reveals that such keys exist.
         deleted: The keys that were deleted after the revision `include_deleted_since`, in order,
-            each with the index of its deletion.
-        expiries: The keys with a TTL, each with the logical time at which it will be deleted.
+            each paired with the revision of its deletion.
+        expiries: A (key, expiry time) pair for each returned key that has a TTL; empty for a read
+            at a past revision. The time is in milliseconds on the store's logical clock.
     """
 
     records: tuple[Record, ...] = attrs.field(eq=all_shared)
@@ -235,7 +245,7 @@ class RangeOk:
 
     @property
     def entries(self) -> tuple[Entry, ...]:
-        """The entries in order."""
+        """The returned entries, in the requested sort order."""
         if not self.expiries:
             return tuple(map(make_entry, self.records))
         expiries = dict(self.expiries)
@@ -243,19 +253,20 @@ class RangeOk:
 
     @property
     def keys(self) -> tuple[str, ...]:
-        """The keys in order."""
+        """The returned keys, in the requested sort order."""
         return tuple(record[KEY] for record in self.records)
 
 
 @attrs.frozen
 class CountOk:
-    """The number of keys in a selection.
+    """The result of counting the keys under a prefix or in a range.
 
     Attributes:
-        count: The number of keys that the actor may read.
+        count: The number of selected keys that the caller has permission to read.
         index: The index for a blocking query, as in `RangeOk`.
         revision: The revision that was read.
-        filtered: Whether keys that the actor may not read were omitted, as in `RangeOk`.
+        filtered: Whether keys were omitted because the caller lacks permission to read them, as in
+            `RangeOk`.
     """
 
     count: int
@@ -269,12 +280,15 @@ class KeysOk:
     """The result of listing the names under a prefix.
 
     Attributes:
-        names: Keys, and truncated names that each represent a group of keys, in order.
-        next: The last name, if the limit truncated the result; otherwise None. Pass it as `after`
-            to continue.
+        names: The keys under the prefix, in ascending order. A key that contains the separator
+            after the prefix is truncated after that separator, and each truncated name appears
+            once.
+        next: The last name, if the limit truncated the result; otherwise None. To read the next
+            page, pass this value as the command's `after`.
         index: The index for a blocking query, as in `RangeOk`.
         revision: The revision that was read.
-        filtered: Whether keys that the actor may not read were omitted, as in `RangeOk`.
+        filtered: Whether keys were omitted because the caller lacks permission to read them, as in
+            `RangeOk`.
     """
 
     names: tuple[str, ...]
@@ -306,7 +320,8 @@ class SessionOk:
 
     Attributes:
         session: The session.
-        deadline: Logical time in milliseconds at which the session expires unless renewed, or None.
+        deadline: Logical time in milliseconds at which the session expires unless renewed, or None
+            if the session has no TTL.
     """
 
     session: Session
@@ -349,7 +364,7 @@ class TickOk:
     Attributes:
         sessions: The IDs of the sessions that ended, in order.
         keys: The number of keys deleted because their own TTL expired.
-        more: Whether more sessions or keys are due; if so, apply another `Tick`.
+        more: Whether expired sessions or keys remain to be removed; if so, apply another `Tick`.
     """
 
     sessions: tuple[str, ...]
@@ -359,10 +374,11 @@ class TickOk:
 
 @attrs.frozen
 class RebaseOk:
-    """Logical time now follows the clock of the new proposer.
+    """The result of `Rebase`: the store's logical clock now advances with the new leader's clock.
 
     Attributes:
-        offset: The offset in milliseconds that is added to the `now` of later commands.
+        offset: The offset in milliseconds that is added to the `now` of each later command to
+            obtain the logical time.
     """
 
     offset: int
@@ -442,7 +458,7 @@ class Applied:
     """The outcome of applying one command. The object is falsy if the command was refused.
 
     Attributes:
-        index: The index at which the command was applied.
+        index: The log index at which the command was applied.
         changed: Whether the command advanced the store's revision.
         result: The command's result, which may be a refusal.
         changes: The command's changes, in order; at most one change for each key.
@@ -463,7 +479,7 @@ class Applied:
 
     @property
     def events(self) -> tuple[Event, ...]:
-        """The changes as a watch reports them, including the previous entries."""
+        """The command's changes as watch events, each with the key's previous entry, if any."""
         return _events(self.changes)
 
 

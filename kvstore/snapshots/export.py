@@ -3,11 +3,11 @@
 This module defines the parts of the replicated state, their export order and their row formats.
 snapshot.py turns the rows into bytes.
 
-A `View` is the state at one index. Creating a view takes microseconds at any store size, and its
-contents stay fixed while writes continue. Entries are read from the history at the view's revision,
-and that history is not freed while the view is open. Rows of the small tables (all sections except
-entries, directories and changes) are copy-on-write: the old row is saved for the view when a row
-changes.
+A `View` is the store's state as of one applied log index. Creating a view takes microseconds at any
+store size, and its contents stay fixed while writes continue. The view reads each key as of the
+view's revision, using the store's change history. The store does not free the changes that an open
+view needs. All sections except "entries", "directories" and "changes" are copy-on-write: before the
+store modifies a row, the store saves the old row for each open view.
 
 `View.batches()` yields the state in the following sections. The rows of each section have a
 canonical order, so two replicas at the same index export the same rows.
@@ -39,8 +39,8 @@ Rows consist of str, bytes, int, None and tuples (except for policies, roles and
 `HEADER`, and the configuration's fields with the prefix "config.".
 
 An incremental export, `batches(since=index)`, has no entries and no directories, and only the
-changes after `index`; the other sections are complete. `Importer` builds a state from a full
-export, and `Continuation` applies an incremental export to an existing state.
+changes after `index`; the other sections are complete. In importing.py, `Importer` builds a state
+from a full export, and `Continuation` applies an incremental export to an existing state.
 """
 
 from __future__ import annotations
@@ -72,11 +72,11 @@ Batch: TypeAlias = "tuple[str, list[Any]]"
 #: The number of rows in one batch. Producing a batch takes about a millisecond.
 BATCH: Final = 1024
 
-#: Maximum number of key deadlines that the export sorts in one step. If there are more deadlines,
-#: the export finds them by scanning all keys in order.
+#: Maximum number of key expiry times that the export sorts in one step. If more keys have a TTL,
+#: the export avoids the sort by scanning all keys in order and looking up each expiry time.
 SORTED_MAX: Final = 10_000
 
-#: The names in a header, excluding the configuration's fields.
+#: The names of the fields in a snapshot header, excluding the "config." fields.
 HEADER: Final = (
     "applied_index",
     "revision",
@@ -105,13 +105,14 @@ SECTIONS: Final = {
 
 
 class View:
-    """A point-in-time view of a state that continues to change.
+    """A read-only, point-in-time view of a store's state, unaffected by later writes.
 
     Opening a view takes microseconds at any store size. Close the view when you no longer need it,
-    because the history that it reads is not freed until then. Reading a closed view raises
-    `ValueError`.
+    because the store cannot free the change history that an open view reads. Reading a closed view
+    raises `ValueError`.
 
-    Complexity: O(BATCH log n) for each batch, plus O(n log n) to sort the rows of a small table.
+    Complexity: O(BATCH log n) for each batch, plus O(n log n) to sort the rows of each section
+    other than "entries", "directories" and "changes".
     """
 
     def __init__(self, state: State, digest: EntriesDigest | None = None) -> None:
@@ -150,7 +151,7 @@ class View:
         self._tables = {name: table.freeze() for name, table in tables.items()}
 
     def close(self) -> None:
-        """Close the view, so that history can be freed again. A second call does nothing."""
+        """Close the view, so that the store can free old changes. A second call does nothing."""
         if self._pin is None:
             return
         self._tree.history.unpin(self._pin)
@@ -174,18 +175,19 @@ class View:
     def batches(self, since: int | None = None) -> Iterator[Batch]:
         """Yield pairs of a section name and a batch of its rows, in the order of `SECTIONS`.
 
-        Some batches may be empty. A long scan yields even when it has found no rows, so that each
-        step of the iteration is short.
+        Some batches may be empty. A long scan of the keys yields empty batches while it finds no
+        rows, so that no step of the iteration blocks the caller for long.
 
         Args:
-            since: Yield only the changes that a store at this applied index lacks, or None for a
-                full export.
+            since: For an incremental export, the last log index that the receiving store has
+                applied; only later changes are exported. None requests a full export.
 
         Raises:
-            CompactedRevision: `since` is below the floor, or `since` is given while
-                `Config.counted_from` is set. With consecutive revisions, the store cannot determine
-                which changes follow a given log index. Use a full export instead.
-            FutureRevision: `since` is above the index of the view.
+            CompactedRevision: `since` is below the oldest readable revision, or `since` is given
+                while `Config.counted_from` is set. With `counted_from`, revisions are not log
+                indexes, so the store cannot determine which changes follow a given log index. Use a
+                full export instead.
+            FutureRevision: `since` is greater than the view's `applied_index`.
             ValueError: The view is closed. The iterator also raises this error if the view is
                 closed between batches.
         """
@@ -202,7 +204,8 @@ class View:
 
         The total of the partial sums is the entries' contribution to the state's digest.
 
-        Complexity: O(n) the first time for a store; then O(changes since the last time).
+        Complexity: O(n) for the first call on any view of a store; afterwards O(changes since the
+        previous call).
         """
         return self._while_open(self._entries_hashes())
 
@@ -285,7 +288,11 @@ class View:
             yield rows
 
     def _directory_rows(self) -> Iterator[list[Any]]:
-        """Yield the directories of the keys that are live or have a tombstone in the view."""
+        """Yield batches of (directory, revision of its last change) rows.
+
+        A directory is included if, in the view, a key below the directory exists or has a
+        tombstone.
+        """
         tree, separator = self._tree, self._directories.separator
         open_directories: list[str] = []
         for keys in self._keys():
@@ -304,7 +311,7 @@ class View:
             yield rows
 
     def _remembered(self, key: str) -> bool:
-        """Return whether a key is live in the view, or was deleted above the view's floor."""
+        """Return whether `key` exists in the view, or its deletion is in the view's history."""
         tree = self._tree
         record = tree.records.get(key)
         link = tree.tombstones.get(key, NO_LINK) if record is None else NO_LINK
@@ -349,7 +356,10 @@ class View:
             yield [self._change_row(history.at(sequence), first) for sequence in sequences]
 
     def _change_row(self, change: Change, first: int) -> tuple[Any, ...]:
-        """Return the row of a change; `first` is the first exported sequence number."""
+        """Convert a change to a row of the "changes" section.
+
+        `first` is the sequence number of the first change that the export contains.
+        """
         revision, key, new, old, cause, link = change
         # Omit a link to a compacted change, even if that change has not been freed yet.
         link = link if link >= self._first else NO_LINK
@@ -360,7 +370,7 @@ class View:
 
 
 def config_scalars(config: Config) -> dict[str, Scalar]:
-    """Return the fields of a configuration as they appear in a header."""
+    """Return the fields of `config` for a snapshot header, each name prefixed with "config."."""
     scalars: dict[str, Scalar] = {}
     for name, value in attrs.asdict(config).items():
         if name in {"counted_from", "writes_reset_locks"} and not value:

@@ -6,9 +6,10 @@ This module defines the outer layout, and treats payloads as opaque:
     magic    8 bytes, the last of which is the major version
     frame    tag (1 byte), flags (1), length (4, big-endian), payload, checksum (4, big-endian)
 
-The checksum is the CRC-32 of the magic and of all tags, flags, lengths and payloads so far, so a
-frame is valid only at its own position. The footer's payload begins with the SHA-256 of all bytes
-before the footer's frame. A reader does not need to seek or to know the total length.
+A frame's checksum is the CRC-32 of the magic and of the tag, flags, length and payload of every
+frame up to and including that frame. A frame that is moved within the stream therefore fails its
+checksum. The footer's payload begins with the SHA-256 of all bytes before the footer's frame. A
+reader does not need to seek or to know the total length.
 
 A payload larger than `FRAME_SIZE_MAX` continues in further frames with the same tag, so a corrupt
 length never makes a reader wait for more than `FRAME_SIZE_MAX` bytes. A reader may skip a frame
@@ -30,7 +31,7 @@ MAGIC: Final = b"shoalkv\x01"
 #: Maximum size of a frame's payload before compression, in bytes.
 FRAME_SIZE_MAX: Final = 1 << 18
 #: The maximum compression ratio of a frame. This limit keeps a reader's memory use proportional to
-#: the size of the stream. The few frames that would exceed the ratio are not compressed.
+#: the size of the stream. A frame that would compress by a higher ratio is written uncompressed.
 RATIO_MAX: Final = 64
 FOOTER: Final = 0x7F
 #: The bit that is set in the tags of frames that readers may skip.
@@ -66,12 +67,12 @@ class FrameWriter:
         self.size = 0
 
     def begin(self) -> bytes:
-        """Return the first bytes of the stream."""
+        """Return the magic number, which must be written at the start of the stream."""
         self._checksum = zlib.crc32(MAGIC)
         return self._written(MAGIC)
 
     def frame(self, tag: int, payload: bytes) -> bytes:
-        """Return the frames of one payload."""
+        """Encode `payload` as one or more frames with the tag `tag`, and return their bytes."""
         view, size = memoryview(payload), len(payload)
         return b"".join(
             self._frame(
@@ -83,7 +84,7 @@ class FrameWriter:
         )
 
     def end(self, payload: bytes = b"") -> bytes:
-        """Return the last bytes of the stream.
+        """Return the footer frame, which ends the stream and contains the stream's SHA-256 hash.
 
         Args:
             payload: A small amount of data to store in the footer after the hash.
@@ -128,12 +129,13 @@ class FrameReader:
     def feed(self, data: bytes) -> Iterator[Frame]:
         """Add `data` to the stream, and yield each completed payload with its tag.
 
-        The last payload of the stream is the footer's payload, without the hash.
+        The last item has the tag `FOOTER`, and contains the footer's payload without the leading
+        SHA-256 hash.
 
         Raises:
-            DecodeError: The reason is `malformed`, `unsupported`, `too-large`, `damaged` or
-                `trailing`. Every later call raises the same error, because the next frame cannot be
-                located.
+            DecodeError: The stream is invalid; the error's `reason` is `malformed`, `unsupported`,
+                `too-large`, `damaged` or `trailing`. Every later call raises the same error,
+                because the next frame cannot be located.
         """
         if self._failed is not None:
             raise self._failed
@@ -149,8 +151,8 @@ class FrameReader:
         """Check that the stream is complete.
 
         Raises:
-            DecodeError: The stream is `truncated`, or an earlier call to `feed` failed. In the
-                latter case, the same error is raised again.
+            DecodeError: The footer is missing (the error's `reason` is `truncated`), or an earlier
+                call to `feed` failed, in which case the error from `feed` is raised again.
         """
         if self._failed is not None:
             raise self._failed
@@ -196,7 +198,10 @@ class FrameReader:
         return end if end <= len(self._buffer) else None
 
     def _frame(self, frame: bytes) -> Frame | None:
-        """Verify one frame; return the whole payload if this is its last frame, otherwise None."""
+        """Verify one frame, and return (tag, whole payload) if the frame completes a payload.
+
+        Return None if the payload continues in the next frame.
+        """
         tag, flags, _ = _HEAD.unpack_from(frame)
         payload = frame[_HEAD.size : -_CHECKSUM.size]
         self._checksum = zlib.crc32(memoryview(frame)[: -_CHECKSUM.size], self._checksum)

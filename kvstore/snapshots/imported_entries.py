@@ -1,4 +1,4 @@
-"""Validates the entries of an export in bulk, because they dominate the time of a restore.
+"""Validates a snapshot's "entries" rows in bulk, because these rows dominate the restore time.
 
 Rows are checked column by column, which takes one call into C per thousand rows instead of a dozen
 comparisons per row. The checks are the same as in `imported_rows.read_record`, plus a check of the
@@ -28,8 +28,8 @@ _NO_LOCK_AND_TTL: Final = {type(None)}
 _TYPES: Final = ({str}, {bytes}, {int}, {int}, {int}, {int}, None, {int})
 #: Maximum number of rows that are checked together.
 _ROWS_MAX: Final = 4096
-#: Minimum number of consecutive keys in a directory for which bisection is used to find the end of
-#: the run.
+#: If more than this many consecutive keys are under one directory, binary search is used instead of
+#: a linear scan to find the last of these keys.
 _RUN: Final = 16
 
 
@@ -41,16 +41,17 @@ class Entries:
     Args:
         directories: The directory index, which assigns a directory number to each record.
         revision_max: The newest revision of the store.
-        end: The sequence number after the last change.
+        end: The total number of changes ever made to the store; every change has a lower sequence
+            number.
         floor: The oldest revision that can be read.
-        first: The sequence number of the first change above the floor.
+        first: The sequence number of the first change with a revision greater than `floor`.
 
     Attributes:
         records: The records, by key.
         keys: The keys, in order.
         bound: The records with a lock, an owner or a TTL.
-        fresh: The keys whose last change is above the floor, and must therefore be in the export's
-            "changes" section.
+        fresh: The keys that were last changed after the revision `floor`. The export's "changes"
+            section must contain the last change of each of these keys.
         newest: The newest revision of the entries in each directory, by directory number.
     """
 
@@ -143,7 +144,10 @@ class Entries:
             raise ImportRefused("a field of an entry is out of range")
 
     def _numbers(self, keys: list[str], modified: list[int]) -> list[int]:
-        """Return the directory number of each key, and record each directory's newest revision."""
+        """Return the number that `Directories` assigns to the directory of each key.
+
+        Also update `newest` from `modified`, which contains the `mod_revision` of each key.
+        """
         separator, newest = self._directories.separator, self.newest
         numbers: list[int] = []
         begin, size = 0, len(keys)

@@ -30,7 +30,7 @@ ChangeRow: TypeAlias = tuple[int, str, Record | None, Record | int | None, int, 
 
 
 def read_header(header: Mapping[str, Scalar]) -> tuple[dict[str, int], Config]:
-    """Validate a header; return its values for the names in `HEADER`, and its `Config`."""
+    """Validate a snapshot header; return its numeric fields (see `HEADER`) and its `Config`."""
     if not isinstance(header, Mapping):
         raise TypeError(f"a header must be a mapping, not {type(header).__name__}")
     numbers: dict[str, int] = {}
@@ -64,13 +64,14 @@ def read_header(header: Mapping[str, Scalar]) -> tuple[dict[str, int], Config]:
 
 
 def read_record(row: Any, number: Callable[[str], int], revision_max: int, end: int) -> Record:
-    """Return the record of a row.
+    """Validate a row of a snapshot's "entries" section, and convert the row to a `Record`.
 
     Args:
         row: The row.
         number: A function that returns the directory number for a key.
         revision_max: The newest revision of the store.
-        end: The sequence number after the last change.
+        end: The total number of changes ever made to the store; every change has a lower sequence
+            number.
     """
     if type(row) is not tuple or len(row) != 8:
         raise ImportRefused("an entry is not a tuple of eight")
@@ -125,13 +126,14 @@ def read_change(
     end: int,
     records: Mapping[str, Record],
 ) -> ChangeRow:
-    """Return the change that a row describes.
+    """Validate a row of a snapshot's "changes" section, and convert the row to a `ChangeRow`.
 
     Args:
         row: The row.
         number: A function that returns the directory number for a key.
         revision_max: The newest revision of the store.
-        end: The sequence number after the last change.
+        end: The total number of changes ever made to the store; every change has a lower sequence
+            number.
         records: The imported records by key. If the change's new record equals one of these
             records, the change shares that record object instead of holding a copy.
     """
@@ -162,7 +164,10 @@ def read_change(
 
 
 def read_session(row: Any) -> tuple[Session, int | None]:
-    """Return a session and its deadline."""
+    """Validate a row of "sessions", and return the `Session` and its expiry time.
+
+    The expiry time is in milliseconds of logical time, or is None if the session has no TTL.
+    """
     if type(row) is not tuple or len(row) != 9:
         raise ImportRefused("a session is not a tuple of nine")
     id_, ttl, on_end, lock_delay, bindings, name, meta, created, deadline = row
@@ -197,7 +202,10 @@ def read_pair(row: Any) -> tuple[str, int]:
 
 
 def read_mark(row: Any) -> tuple[int, int]:
-    """Validate and return a row of "marks": a logical time and a sequence number."""
+    """Validate and return a row of a snapshot's "marks" section.
+
+    The row is a logical time in milliseconds and the total number of changes made by that time.
+    """
     if type(row) is not tuple or len(row) != 2:
         raise ImportRefused("a mark is not a pair")
     return read_number(row[0]), read_number(row[1])

@@ -56,8 +56,9 @@ from kvstore.state.sessions import Session
 from kvstore.state.state import State
 from kvstore.state.tree import Tree
 
-# The reader of each small section whose rows are not simple pairs. `_VALUES` has the class of each
-# section whose rows are objects.
+# The validation function for each section whose rows are tuples other than (string, number) pairs,
+# except "entries" and "changes". `_VALUES` has the row class of each section whose rows are
+# objects.
 _READERS: Final[Mapping[str, Callable[[Any], object]]] = {
     "sessions": read_session,
     "quotas": read_quota,
@@ -123,7 +124,7 @@ class _Small:
             raise ImportRefused("the marks are not in order")
 
     def install(self, state: State) -> None:
-        """Load the rows into a state that already contains its keys."""
+        """Load the collected rows into `state`, whose keys and values must already be imported."""
         state.acl.load(self.policies, self.roles, self.tokens)
         state.deadlines = Deadlines(self.deadlines)
         state.sessions.replace(self.sessions)
@@ -161,7 +162,7 @@ class _Import(ABC):
     """The common part of full and incremental imports.
 
     Args:
-        header: The header of the view.
+        header: The `View.header` of the view that was exported.
     """
 
     # The tree that is built or updated, and the function that returns the number of a key's
@@ -187,7 +188,10 @@ class _Import(ABC):
 
     @abstractmethod
     def _replaced(self, change: ChangeRow) -> Record | None:
-        """Validate a key's first imported change; return the key's record before that change."""
+        """Validate the first imported change of a key, and return the key's previous record.
+
+        Return None if the key did not exist before the change.
+        """
 
     def _check_unfinished(self) -> None:
         if self._is_finished:
@@ -220,7 +224,7 @@ class _Import(ABC):
             self._least = revision
 
     def add(self, section: str, rows: list[Any]) -> None:
-        """Add rows of a section. Sections must be added in order.
+        """Validate and add rows of one section. Add sections in the order of `SECTIONS`.
 
         Raises:
             ImportRefused: A row is malformed or out of order.
@@ -248,10 +252,10 @@ class Importer(_Import):
     """Builds a new state from a full export.
 
     Args:
-        header: The header of the view.
+        header: The `View.header` of the view that was exported.
 
     Raises:
-        ImportRefused: The header is not a view's header.
+        ImportRefused: `header` is not a valid `View.header`.
     """
 
     def __init__(self, header: Mapping[str, Scalar]) -> None:
@@ -278,7 +282,7 @@ class Importer(_Import):
         history.schedule_trim()
 
     def finish(self) -> State:
-        """Return the state.
+        """Check that all imported rows are consistent, and return the new `State`.
 
         Raises:
             ImportRefused: Rows are missing, or contradict each other.
@@ -342,15 +346,18 @@ class Continuation(_Import):
     """Applies an incremental export to an existing state.
 
     Args:
-        header: The header of the view.
-        since: The index after which the exported changes begin.
-        base: The state at index `since`. The caller must not use the state until `finish` has
-            returned or raised. If `finish` raises, the state is unchanged.
+        header: The `View.header` of the view that was exported.
+        since: The log index from which the export continues; the export contains only later
+            changes.
+        base: The state to update, whose last applied log index must be `since`. The caller must not
+            use the state until `finish` has returned or raised. If `finish` raises, the state is
+            unchanged.
         entries: The `EntriesDigest` of the store that `base` belongs to, if that store maintains a
             digest.
 
     Raises:
-        ImportRefused: The header is not a view's header, or the export cannot be applied to `base`.
+        ImportRefused: `header` is not a valid `View.header`, or the export cannot be applied to
+            `base`.
     """
 
     def __init__(
@@ -381,7 +388,7 @@ class Continuation(_Import):
         self._least = since + 1
 
     def add(self, section: str, rows: list[Any]) -> None:
-        """Add rows of a section. Sections must be added in order.
+        """Validate and add rows of one section. Add sections in the order of `SECTIONS`.
 
         Raises:
             ImportRefused: A row is malformed or out of order.
@@ -394,10 +401,12 @@ class Continuation(_Import):
         """Apply the changes to the base state, and return that state.
 
         Args:
-            digest: The digest that the result must have, or None to skip that check.
+            digest: The digest (see `Store.digest`) that the updated state must have, or None to
+                skip that check.
 
         Raises:
-            ImportRefused: Rows are missing, or contradict each other or the base.
+            ImportRefused: Rows are missing, or contradict each other or the base state, or the
+                digest does not match.
         """
         self._check_unfinished()
         self._is_finished = True
@@ -437,7 +446,10 @@ class Continuation(_Import):
         return old
 
     def _dependencies(self) -> tuple[set[str], set[str]]:
-        """Return the keys with a TTL and the sessions that lock or own keys, after the import."""
+        """Return the keys that will have a TTL, and the sessions that will lock or own keys.
+
+        Both sets describe the state after the imported changes have been applied.
+        """
         base = self._base
         with_ttl = set(base.deadlines.table)
         moves = []
@@ -454,7 +466,7 @@ class Continuation(_Import):
 
 
 def set_numbers(state: State, numbers: Mapping[str, int]) -> None:
-    """Set the index and the clock of a state from a header."""
+    """Set a state's applied log index, logical clock and clock offset from a snapshot header."""
     state.applied = state.index = numbers["applied_index"]
     state.clock = numbers["clock"]
     state.offset = numbers["offset"]

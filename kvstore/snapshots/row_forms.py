@@ -1,10 +1,12 @@
 """The encoding of the rows of a snapshot's sections, as concatenated msgpack elements.
 
 Most rows are tuples and are encoded directly. Policies, roles and tokens have the same encoding as
-in commands. The lists within a session are packed as separate byte strings.
+in commands. In a session row, the lists `bindings` and `meta` are each packed into a nested byte
+string.
 
-A later minor version may append fields to a row, and this decoder drops the unknown fields. The
-decoder never drops items from a list within a row, or from an entry's lock and TTL fields.
+A later minor version of the snapshot format may append fields to a row, and this decoder drops the
+unknown fields. The decoder never drops items from a list within a row, or from an entry's lock and
+TTL fields.
 """
 
 from __future__ import annotations
@@ -68,7 +70,7 @@ def decode_rows(section: str, payload: bytes) -> list[Any]:
 
 
 def _known(rows: list[Any], width: int) -> list[Any]:
-    """Return rows without the fields that a later version has appended."""
+    """Truncate each row to `width` fields, to drop fields added by a later snapshot version."""
     if set(map(type, rows)) == {tuple} and max(map(len, rows)) > width:
         return [row[:width] for row in rows]
     return rows

@@ -8,14 +8,16 @@ frames.py detects corruption. The stream is:
     footer frame   pairs of a name and a value: each section with its number of rows, "bytes" with
                    the size of the stream before the footer, and "digest" with the state's digest
 
-Two replicas at the same index write the same bytes. Rows have a canonical order, frame boundaries
-depend only on the sizes of the rows, and nothing depends on the host.
+Two replicas that have applied the same log index write byte-identical snapshots. Rows have a
+canonical order, frame boundaries depend only on the sizes of the rows, and nothing depends on the
+host.
 
 A snapshot is written as a series of byte strings, called pieces, and the store is blocked only
 while one piece is produced. Reading a full snapshot builds a new store, which is returned only if
 the footer is valid. Reading an incremental snapshot updates an existing store in place, but only if
-the updated store would have the digest of the source store. If the existing store has a different
-history, the snapshot is rejected and the store is left unchanged.
+the resulting digest (a hash of the whole state) would equal the digest of the store that wrote the
+snapshot. If the existing store has a different history, the snapshot is rejected and the store is
+left unchanged.
 
 You can write a full snapshot while the store continues to change, or an incremental snapshot with
 only the changes that another store lacks. Both kinds of snapshot are read in pieces of any size:
@@ -40,9 +42,10 @@ only the changes that another store lacks. Both kinds of snapshot are read in pi
 
 Format evolution: a later minor version may add names to the header and footer, fields at the end of
 rows, and sections whose tag marks them as optional. This reader ignores unknown additions, so such
-additions must not affect a store's results. Any other addition requires a new
-`Config.feature_level`, and a reader rejects a higher level with an error that names the level. A
-new major version has a different magic number. Minor version 1 added the digest.
+additions must not affect a store's results. An addition that an older reader cannot safely ignore
+requires a new `Config.feature_level`. A reader rejects a snapshot whose feature level is higher
+than the reader supports, with an error that names the level. A new major version has a different
+magic number. Minor version 1 added the digest.
 """
 
 from __future__ import annotations
@@ -60,9 +63,10 @@ from kvstore.state.digest import LEFT_OUT, header_hash, rows_hash, total
 Restored = TypeVar("Restored")
 Restored_co = TypeVar("Restored_co", covariant=True)
 
-#: The minor version that this release writes.
+#: The minor version of the snapshot format that this release writes.
 MINOR: Final = 1
-#: Rows are flushed to a frame, and frames to a piece, once they reach this many bytes.
+#: The size threshold in bytes at which buffered rows are written as a frame, and at which
+#: `SnapshotWriter` yields its buffered frames as one byte string (a piece).
 PIECE_SIZE: Final = 96 * 1024
 #: Maximum number of row batches in one piece.
 PIECE_BATCHES: Final = 4
@@ -89,12 +93,12 @@ class Source(Protocol):
         """Yield pairs of a section name and a batch of its rows, in the order of `SECTIONS`.
 
         Args:
-            since: Yield only the changes that a store at this index lacks, or None for a full
-                export.
+            since: For an incremental export, the last log index that the receiving store has
+                applied; only later changes are exported. None requests a full export.
         """
 
     def close(self) -> None:
-        """Close the view, so that history can be freed again."""
+        """Close the view, so that the store can free the old changes that the view needed."""
 
 
 class Sink(Protocol[Restored_co]):
@@ -115,17 +119,20 @@ class Sink(Protocol[Restored_co]):
 
 
 class SnapshotWriter:
-    """An iterator over the bytes of a snapshot, piece by piece. It may be closed early.
+    """An iterator that yields a snapshot as a series of byte strings, called pieces.
 
-    Pieces are about `PIECE_SIZE` bytes. A piece is larger only if it holds a larger row. To keep
-    each step short, a long scan that finds few rows produces small or empty pieces. Close the
-    writer, or use it in a `with` statement, because the history that the view reads is not freed
-    until the writer is closed or exhausted.
+    The writer may be closed before the snapshot is complete.
+
+    Pieces are about `PIECE_SIZE` bytes. A piece may exceed that size, because rows are never split
+    between pieces. A long scan of the keys that finds few rows produces small or empty pieces, so
+    that no `next` call blocks for long. Close the writer, or use it in a `with` statement, because
+    the history that the view reads is not freed until the writer is closed or exhausted.
 
     Args:
         view: The view to write. The writer closes the view, so each writer needs a new view.
-        since: Write only the changes that a store at this index lacks, or None for a full snapshot.
-        compress: Whether to compress; see `FrameWriter`.
+        since: For an incremental snapshot, the last log index that the receiving store has applied;
+            only later changes are written. None requests a full snapshot.
+        compress: Whether to compress the frames with zlib; see `FrameWriter`.
 
     Raises:
         TypeError: `view` is not a view, or another argument has the wrong type.
@@ -180,7 +187,11 @@ class SnapshotWriter:
 
 
 def _pieces(writer: FrameWriter, frames: Iterable[bytes | None]) -> Generator[bytes, None, None]:
-    """Yield the stream in pieces."""
+    """Join the magic number and `frames` into byte strings of about `PIECE_SIZE` bytes.
+
+    A None in `frames` marks a batch of rows. After `PIECE_BATCHES` batches, the buffered bytes are
+    yielded regardless of their size.
+    """
     parts, size, batches_since = [writer.begin()], 0, 0
     for frame in frames:
         if frame is None:
@@ -254,15 +265,15 @@ class SnapshotReader(Generic[Restored]):
 
     Args:
         make: A function that starts the import, such as `Store.importer`. The function receives the
-            snapshot's header and `since`. `since` is the base index of an incremental snapshot, or
-            None for a full snapshot.
+            snapshot's header and `since`. `since` is the log index from which an incremental
+            snapshot continues, or None for a full snapshot.
         verify: Whether to compute the digest of the restored store, and to reject the store if the
             snapshot's digest differs. Verification makes a restore about 50% slower. Checksums
-            detect corruption regardless of this option; verification also checks that intact bytes
-            produced the right store. An incremental snapshot is verified even if `verify` is false.
-            Verification is always skipped if the snapshot has no digest. Verification is also
-            skipped if the snapshot has a later minor version, because its rows may have unknown
-            fields.
+            detect corruption regardless of this option; verification additionally checks that the
+            restored state equals the state that was written. An incremental snapshot is verified
+            even if `verify` is false. Verification is always skipped if the snapshot has no digest.
+            Verification is also skipped if the snapshot's minor format version is newer than this
+            release writes, because its rows may have unknown fields.
 
     Raises:
         DecodeError: The bytes are corrupt or are not a snapshot. After the first such error, every
@@ -303,7 +314,7 @@ class SnapshotReader(Generic[Restored]):
         return self._digest
 
     def feed(self, data: bytes) -> None:
-        """Read the next piece.
+        """Decode and import `data`, the next chunk of the snapshot, which may have any size.
 
         Raises:
             TypeError: `data` is not of type bytes. The reader is unchanged, and reading can
@@ -323,7 +334,7 @@ class SnapshotReader(Generic[Restored]):
         """Return the store, if the snapshot is complete and consistent.
 
         Raises:
-            ValueError: The store was already returned.
+            ValueError: An earlier call to `finish` has already returned the store.
         """
         if self._failed is not None:
             raise self._failed

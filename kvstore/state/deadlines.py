@@ -10,14 +10,14 @@ from kvstore.state.tables import Table
 
 
 class Deadlines:
-    """A set of names, ordered by deadline.
+    """A priority queue of names, such as keys or session IDs, ordered by their deadlines.
 
     A (deadline, name) pair in the heap is stale if `table` no longer has that deadline for the
-    name. The heap is rebuilt when more than half of its pairs are stale, so a renewal costs O(log
-    n) and memory use is bounded.
+    name. The heap is rebuilt when more than half of its pairs are stale, so changing a deadline
+    takes amortised O(log n) time and memory use is bounded.
 
     Attributes:
-        table: The deadline of each name, in logical milliseconds.
+        table: The deadline of each name, in milliseconds on the store's logical clock.
     """
 
     def __init__(self, rows: Iterable[tuple[str, int]] = ()) -> None:
@@ -30,28 +30,34 @@ class Deadlines:
 
     @property
     def next(self) -> int | None:
-        """The earliest deadline, or None."""
+        """The earliest deadline in milliseconds of logical time, or None if the queue is empty."""
         return self._heap[0][0] if self._heap else None
 
     def arm(self, name: str, now: int, after: int) -> int:
-        """Set a deadline to `now + after`, and return it. Complexity: O(log n), amortised."""
+        """Set the deadline of `name` to `now + after` milliseconds, and return the deadline.
+
+        Complexity: O(log n), amortised.
+        """
         deadline = min(now + after, INTEGER_MAX)
         self.put(name, deadline)
         return deadline
 
     def put(self, name: str, deadline: int) -> None:
-        """Set a deadline to an absolute time. Complexity: O(log n), amortised."""
+        """Set the deadline of `name` to an absolute logical time in milliseconds.
+
+        Complexity: O(log n), amortised.
+        """
         self.table.assign(name, deadline)
         heappush(self._heap, (deadline, name))
         self._drop_stale()
 
     def disarm(self, name: str) -> None:
-        """Remove a deadline if there is one."""
+        """Remove `name` and its deadline from the queue, if present."""
         if self.table.discard(name) is not None:
             self._drop_stale()
 
     def due(self, now: int, limit: int) -> list[str]:
-        """Return the first `limit` names that are due, in the order of their deadlines.
+        """Return up to `limit` names whose deadlines are at or before `now`, earliest first.
 
         The names remain in the queue until `disarm` removes them. Complexity: O(limit log n).
         """

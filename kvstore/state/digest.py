@@ -1,8 +1,11 @@
-"""A digest of the state. Replicas with different digests at the same index have diverged.
+"""A 64-bit hash of a store's state, called the digest.
 
-The digest is the sum, modulo 2**64, of the hashes of the export's header and of each row. The order
-of rows does not matter, so the sum for the entries is updated incrementally with each change. The
-history is excluded, but the header records how much history is retained.
+Two replicas that have different digests at the same applied log index have diverged.
+
+The digest is the sum, modulo 2**64, of the hashes of the header and of each row that `View`
+exports. The order of rows does not matter, so the sum for the entries is updated incrementally with
+each change. The digest excludes the change history, but includes the header fields that specify how
+much history is retained.
 """
 
 from __future__ import annotations
@@ -35,7 +38,10 @@ def row_hash(section: str, row: object) -> int:
 
 
 def rows_hash(section: str, rows: Iterable[Any]) -> int:
-    """Return the sum of the rows' hashes. Policies, roles and tokens are hashed by field."""
+    """Return the sum of the rows' hashes.
+
+    An ACL policy, role or token is hashed as the tuple of its fields.
+    """
     return sum(row_hash(section, _plain(row)) for row in rows)
 
 
@@ -45,7 +51,7 @@ def _plain(row: Any) -> object:
 
 
 def header_hash(header: Mapping[str, object]) -> int:
-    """Return the hash of a header."""
+    """Return the hash of a snapshot header, which is one term of the state's digest."""
     return row_hash("header", sorted(header.items()))
 
 
@@ -55,10 +61,11 @@ def total(*parts: int) -> int:
 
 
 class EntriesDigest:
-    """The sum of the hashes of all entries, updated on demand.
+    """The sum of the hashes of all key-value entries in a store, updated when it is requested.
 
     The sum is computed from all entries the first time, and is then updated from new changes. The
-    sum is local state. A restored store recomputes it and gets the same result.
+    sum is not replicated or saved in snapshots. A restored store recomputes the sum and gets the
+    same result.
     """
 
     def __init__(self) -> None:
@@ -68,7 +75,10 @@ class EntriesDigest:
         self._sequence: int | None = None
 
     def value(self, tree: Tree) -> int:
-        """Return the current sum. Complexity: O(n) the first time, then O(new changes)."""
+        """Return the sum, modulo 2**64, of the hashes of all entries that are now in `tree`.
+
+        Complexity: O(n) for the first call; afterwards O(changes since the previous call).
+        """
         history = tree.history
         if self._sequence is None:
             self._sum = sum(map(_record_hash, tree.records.values())) & _MASK
@@ -83,11 +93,14 @@ class EntriesDigest:
         return self._sequence is not None
 
     def start(self, value: int, sequence: int) -> None:
-        """Set the sum to `value`, which must reflect all changes numbered below `sequence`."""
+        """Set the sum of the entries' hashes to `value`, which the caller has computed.
+
+        `value` must include exactly the changes whose sequence numbers are below `sequence`.
+        """
         self._sum, self._sequence = value & _MASK, sequence
 
     def add(self, changes: Iterable[Change], first: int) -> None:
-        """Add changes to the sum, skipping any that it already includes.
+        """Update the sum of the entries' hashes with the changes that the sum does not yet include.
 
         Args:
             changes: The changes, in order.

@@ -1,16 +1,18 @@
 """The prefix index: the revision of the last change below each directory.
 
-A directory is the part of a key up to and including a separator. The index of a directory is the
-revision of the last change below it. Every change to a key, including a deletion, updates the index
-of all the key's ancestor directories. The index of a directory never decreases, and changes only
-when a key below the directory changes. The root, "", is not stored, because its index is the
-store's revision.
+A directory is the part of a key up to and including a separator. A directory's index, like Consul's
+index for blocking queries, is the revision of the last change to any key below the directory. Every
+change to a key, including a deletion, updates the index of all the key's ancestor directories. The
+index of a directory never decreases, and changes only when a key below the directory changes. The
+root, "", is not stored, because its index is the store's revision.
 
-Each directory has a number, and each record stores its directory's number. An update therefore
-walks up the tree without slicing or hashing strings. The numbers are local to the replica.
+Each directory has a number, and each record stores its directory's number. A write can therefore
+update the indexes of all ancestor directories without slicing or hashing strings. Directory numbers
+may differ between replicas.
 
-Only the first `LEVELS_MAX` levels of a key are indexed, so that a key made only of separators does
-not cost quadratic space. The index of a deeper prefix is computed by scanning its keys.
+Only the first `LEVELS_MAX` levels of a key are indexed, so that a key with many separators does not
+need memory quadratic in the key's length. The index of a deeper prefix is computed by scanning its
+keys.
 """
 
 from __future__ import annotations
@@ -51,17 +53,21 @@ def common_prefix(one: str, other: str) -> str:
 
 
 class Directories:
-    """Directories by name and by number.
+    """The directories (key prefixes that end with the separator) and their latest revisions.
+
+    Each directory is identified by its name and by a number, which is its position in the lists
+    `names`, `revisions` and `parents`.
 
     Attributes:
         separator: The character that ends a directory's name.
         names: The name of each directory by its number.
         reused: The number of times that a directory number has been reassigned.
         revisions: The revision of the last change below each directory, by number.
-        parents: The number of each directory's parent.
+        parents: The directory number of each directory's parent, or `NO_DIRECTORY` for a top-level
+            directory.
         saved: For each open view, the original revisions of the directories that have changed since
-            the view was opened. While a view is open, code that writes a revision without `touch`
-            must call `save` first.
+            the view was opened. While a view is open, code that assigns to `revisions` directly,
+            instead of calling `touch`, must call `save` first.
     """
 
     def __init__(self, separator: str) -> None:
@@ -113,7 +119,10 @@ class Directories:
             name = directory_of(name[:-1], self.separator)
 
     def number(self, key: str) -> int:
-        """Return the number of a key's deepest indexed directory, creating it if necessary.
+        """Return the number of the key's directory, creating the directory if necessary.
+
+        The directory is truncated to `LEVELS_MAX` levels. The result is `NO_DIRECTORY` if the key
+        contains no separator.
 
         Complexity: O(length of the key). A new directory also allocates O(depth) strings.
         """
@@ -129,7 +138,10 @@ class Directories:
         return self._make(name) if number is None else number
 
     def touch(self, number: int, revision: int) -> None:
-        """Record a change in a directory and all its ancestors. Complexity: O(depth)."""
+        """Set the last-change revision of directory `number` and all its ancestors to `revision`.
+
+        Complexity: O(depth).
+        """
         if self.saved:
             self.save(number)
         revisions, parents = self.revisions, self.parents
@@ -160,10 +172,11 @@ class Directories:
         return True
 
     def fits(self, changes: Iterable[tuple[int, int]]) -> bool:
-        """Return whether the directories are consistent with `changes`.
+        """Return whether the stored directories and their revisions are consistent with `changes`.
 
-        Two conditions must hold. Every directory has at least one of `changes`, directly or in a
-        subdirectory. No directory has a lower revision than one of its changes or subdirectories.
+        Two conditions must hold. First, every directory must contain at least one of `changes`,
+        directly or in a subdirectory. Second, a directory's revision must be at least the revision
+        of each change in the directory and of each subdirectory.
 
         Args:
             changes: Pairs of a directory number and the revision of a change in that directory.
@@ -188,24 +201,33 @@ class Directories:
     # --- views
 
     def save(self, number: int) -> None:
-        """Save the revisions of a directory and its ancestors for the open views."""
+        """Copy the revisions of directory `number` and its ancestors into each open view.
+
+        Call this method before the revisions change. A view keeps any copy that it already has.
+        """
         while number >= 0:
             for saved in self.saved:
                 saved.setdefault(number, self.revisions[number])
             number = self.parents[number]
 
     def freeze(self) -> Saved:
-        """Open a view of the current revisions; `thaw` closes the view. Complexity: O(1)."""
+        """Open a copy-on-write view of the directories' current revisions, in O(1) time.
+
+        Pass the result to `index_in` to read the view, and to `thaw` to close the view.
+        """
         saved: Saved = {}
         self.saved.append(saved)
         return saved
 
     def thaw(self, saved: Saved) -> None:
-        """Close a view."""
+        """Close a view that `freeze` returned, so that old revisions are no longer saved for it."""
         self.saved = [view for view in self.saved if view is not saved]
 
     def index_in(self, saved: Saved, name: str) -> int:
-        """Return a directory's revision in a view. The directory must exist in the view."""
+        """Return the revision that directory `name` had when `freeze` returned the view `saved`.
+
+        The directory must have existed at that time.
+        """
         number = self._numbers[name]
         return saved.get(number, self.revisions[number])
 

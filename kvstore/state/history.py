@@ -1,12 +1,14 @@
 """The history: an ordered list of all changes that have not been compacted.
 
-Historical reads, watches, `changes_since`, previous values and open views all read this one list. A
-record holds the sequence number of its change, and a change holds the previous record, so a key's
-history is found by walking back from its current record.
+This one list serves reads at past revisions, watches, `changes_since`, the previous values in
+events, and open snapshot views. A key's record contains the sequence number of the change that
+wrote the record, and each change contains the key's previous record. A key's history is therefore
+found by following these references back from the key's current record.
 
-The floor is the oldest revision that can be read. The floor is part of the replicated state, and is
-raised by the configured limits and by `Compact`. Changes at or below the floor are freed later, in
-batches, once no view needs them. Freeing is local to a replica and affects no result.
+The floor is the oldest revision that can be read. The floor is part of the replicated state, and
+rises when the history exceeds its configured size or age, or when a `Compact` command is applied.
+Changes at or below the floor are freed later, in batches, once no view needs them. Replicas may
+free changes at different times, because freeing affects no command's result.
 """
 
 from __future__ import annotations
@@ -24,8 +26,9 @@ from kvstore.entry import MOD_REVISION, SEQUENCE, Record
 #: by which the history must exceed its limit before it is trimmed.
 FREED_MAX: Final = 1024
 
-#: The number of time marks (see `History.marks`) per `Config.history_age`. A change is discarded at
-#: most one mark interval late.
+#: The number of (time, sequence number) samples that `History.marks` records per
+#: `Config.history_age`. A change is therefore discarded at most `history_age / MARKS` milliseconds
+#: after it reaches the age limit.
 MARKS: Final = 16
 
 _NEVER: Final = 1 << 63
@@ -34,7 +37,9 @@ _revision = cast("Callable[[Change | None], int]", itemgetter(REVISION))
 
 
 class History:
-    """Changes by sequence number, which is a change's position among all changes ever made.
+    """The store's retained changes to keys, indexed by sequence number.
+
+    A change's sequence number is its position, from 0, among all changes ever made to the store.
 
     Attributes:
         changes: The retained changes, starting at sequence number `base`. A freed change is None.
@@ -42,9 +47,10 @@ class History:
         sequence: The sequence number of the next change; also the total number of changes ever
             made.
         floor: The oldest revision that can be read.
-        floor_sequence: The sequence number of the first change above the floor.
-        freed: The sequence number below which changes are freed. Invariant: base <= freed <=
-            floor_sequence <= sequence.
+        floor_sequence: The sequence number of the first change with a revision greater than
+            `floor`.
+        freed: The sequence number of the oldest change whose memory has not been freed. Invariant:
+            base <= freed <= floor_sequence <= sequence.
         trim_at: The value of `sequence` at which `State.trim_history` must next be called.
         marks: Ascending (clock, sequence) pairs, each of which records how many changes had been
             made by the logical time `clock`.
@@ -66,7 +72,7 @@ class History:
         self.schedule_trim()
 
     def __len__(self) -> int:
-        """Number of changes above the floor."""
+        """Return the number of changes with a revision greater than `floor`."""
         return self.sequence - self.floor_sequence
 
     # --- queries
@@ -85,7 +91,9 @@ class History:
         return cast("list[Change]", self.changes[sequence - self.base :])
 
     def first_after(self, revision: int) -> int:
-        """Return the sequence number of the first unfreed change after a revision.
+        """Return the sequence number of the first change in memory that is newer than `revision`.
+
+        If there is no such change, return the sequence number that the next change will have.
 
         Complexity: O(log n).
         """
@@ -97,9 +105,9 @@ class History:
         return self.trace(record, link, revision)[0]
 
     def trace(self, record: Record | None, link: int, revision: int) -> tuple[Record | None, int]:
-        """Find a key's record at `revision`, or the deletion that made the key absent then.
+        """Find a key's record at `revision`, or its last deletion if the key did not exist then.
 
-        `revision` must not be below the floor.
+        `revision` must be at least `floor`, the oldest readable revision.
 
         Args:
             record: The key's current record, None if it is absent.
@@ -131,7 +139,10 @@ class History:
     # --- the floor
 
     def configure(self, limit: int | None, age: int | None) -> None:
-        """Set the retention limits, in changes and in milliseconds; None means no limit."""
+        """Set the maximum number of retained changes, and their maximum age in milliseconds.
+
+        For either argument, None means no limit.
+        """
         self._limit, self._age = limit, age
         if age is None:
             self.marks.clear()
@@ -146,7 +157,7 @@ class History:
         return self.floor_sequence - before
 
     def forget_excess(self) -> None:
-        """Discard the oldest changes if the history exceeds its limit by `_slack()` or more.
+        """Discard the oldest changes if their count exceeds the limit by `_slack()` or more.
 
         All changes of one revision are kept or discarded together.
         """
@@ -160,7 +171,11 @@ class History:
             self.raise_floor(floor)
 
     def mark(self, clock: int) -> None:
-        """Record the logical time in `marks`, and discard changes older than the age limit."""
+        """Discard the changes that are older than the age limit at the logical time `clock`.
+
+        To track the age of changes, periodically append (`clock`, `sequence`) to `marks`. The
+        method does nothing if there is no age limit.
+        """
         if self._age is None:
             return
         marks = self.marks
@@ -180,18 +195,21 @@ class History:
         return min(self.floor_sequence, *self.pins) if self.pins else self.floor_sequence
 
     def pin(self) -> int:
-        """Retain the changes above the current floor; return the value to pass to `unpin`."""
+        """Prevent all changes newer than the current `floor` from being freed, until `unpin`.
+
+        Return the value to pass to `unpin`.
+        """
         self.pins.append(self.floor_sequence)
         self.schedule_trim()
         return self.floor_sequence
 
     def unpin(self, pin: int) -> None:
-        """Remove a pin, so that the pinned changes can be freed."""
+        """Undo the call to `pin` that returned `pin`, so that the retained changes can be freed."""
         self.pins.remove(pin)
         self.schedule_trim()
 
     def free(self, to: int) -> list[Change]:
-        """Free the changes below a sequence number, and return them.
+        """Remove the changes with sequence numbers below `to` from memory, and return them.
 
         Complexity: O(changes freed), amortised.
         """

@@ -1,4 +1,4 @@
-"""Sessions, the nodes and checks that they depend on, and session expiry."""
+"""Consul's sessions, their expiry, and the catalog nodes and health checks that they depend on."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _TTL_MAX: Final = CONFIG.session_ttl_max / 1000
 
 
 class Sessions(Calls):
-    """Consul's sessions."""
+    """The part of Consul's API that manages sessions, catalog nodes and health checks."""
 
     def session_create(
         self,
@@ -34,8 +34,8 @@ class Sessions(Calls):
         """Create a session, and return its ID.
 
         Args:
-            node: The node that the session belongs to. Once any node is registered, this node and
-                all of `checks` must be registered too.
+            node: The name of the catalog node that the session belongs to. If the catalog contains
+                at least one node, `node` and all of `checks` must be registered in the catalog.
             name: A human-readable name.
             checks: Names of the node's health checks. The session ends if any of these checks
                 becomes critical.
@@ -45,7 +45,8 @@ class Sessions(Calls):
                 session that is not renewed expires after twice its TTL.
             lock_delay: Seconds for which the session's keys cannot be locked after the session
                 ends. The value is capped at 60.
-            now: The proposer's time in milliseconds.
+            now: The current time in milliseconds, on the clock of the process that proposes the
+                command.
 
         Raises:
             ConsulError: The node or a check is not registered, a check is critical, the TTL is out
@@ -99,9 +100,10 @@ class Sessions(Calls):
     def register(
         self, node: str, *, checks: Sequence[str] = ("serfHealth",), now: int | None = None
     ) -> None:
-        """Register a node with the health checks `checks`, and mark each check as passing.
+        """Add a node and its health checks `checks` to the catalog; mark each check as passing.
 
-        After the first registration, every new session requires a registered node.
+        While the catalog contains at least one node, a new session must belong to a registered
+        node.
 
         Raises:
             ConsulError: The token lacks permission.
@@ -113,12 +115,15 @@ class Sessions(Calls):
         self._note_check(node, check, passes=True, now=now)
 
     def check_critical(self, node: str, check: str, *, now: int | None = None) -> tuple[str, ...]:
-        """Mark a check as critical and end its dependent sessions; return the session IDs."""
+        """Mark a health check as critical, and end the sessions that depend on the check.
+
+        Return the IDs of the sessions that ended.
+        """
         self._note_check(node, check, passes=False, now=now)
         return self._expect(CloseOk, Invalidate((f"check:{node}/{check}",)), now).sessions
 
     def deregister(self, node: str, *, now: int | None = None) -> tuple[str, ...]:
-        """Remove a node, and end its sessions; return their IDs."""
+        """Remove a node from the catalog and end the node's sessions; return the session IDs."""
         if self.store.get(NODES + node) is not None:
             self._expect(DeleteOk, Delete(NODES + node), now)
         return self._expect(CloseOk, Invalidate((f"node:{node}",)), now).sessions
@@ -126,10 +131,11 @@ class Sessions(Calls):
     # --- time
 
     def tick(self, now: int) -> tuple[str, ...]:
-        """Advance the time and expire the sessions that are due; return their IDs.
+        """Advance the store's clock, and return the IDs of the sessions that expire as a result.
 
         Args:
-            now: Milliseconds on the proposer's clock.
+            now: The current time in milliseconds, on the clock of the process that proposes the
+                command.
         """
         ended: list[str] = []
         more = True

@@ -47,7 +47,7 @@ _WITH_VALUE: Final = ("get", "get-or-empty", "get-tree")
 
 
 def pair(entry: Entry, *, with_value: bool = True) -> KVPair:
-    """Return an entry in Consul's form."""
+    """Convert a store entry to Consul's `KVPair`; omit the value unless `with_value` is true."""
     return KVPair(
         entry.key,
         entry.value or None if with_value else None,
@@ -125,9 +125,10 @@ def _size(op: KVOp) -> int:
 
 
 def pre_check(store: Store, operations: Sequence[KVOp]) -> tuple[TxnError, ...]:
-    """Return the errors that Consul detects before it runs a transaction.
+    """Return the errors in `operations` that Consul detects before running a transaction.
 
-    These errors are an empty key, and a `lock` operation on a key whose lock delay is in effect.
+    An operation has such an error if its key is empty (except for `delete-tree`), or if the
+    operation locks a key whose lock delay is in effect.
     """
     errors = []
     for place, op in enumerate(operations):
@@ -139,7 +140,7 @@ def pre_check(store: Store, operations: Sequence[KVOp]) -> tuple[TxnError, ...]:
 
 
 def answer(operations: Sequence[KVOp], result: TxnOk | TxnFailed) -> TxnAnswer:
-    """Return Consul's response to a transaction."""
+    """Convert the store's result for the transaction `operations` to Consul's response."""
     if isinstance(result, TxnOk):
         pairs = (
             pair(entry, with_value=op.verb in _WITH_VALUE)
@@ -184,7 +185,7 @@ _DELAYED: Final = 'failed to lock key "{key}" due to lock delay'
 
 
 def _words(op: KVOp, refusal: Refusal) -> str:
-    """Return Consul's message for the refusal of an operation."""
+    """Return Consul's error message for the operation `op`, which failed with `refusal`."""
     if (fault := _fault(op)) is not None:
         return fault
     match refusal:

@@ -1,7 +1,7 @@
 """etcd's version 3 API over the store: keys, transactions, leases, compaction and watches.
 
-`Etcd` is the server, and `messages` has its requests and responses. The dialect does not implement
-HTTP or gRPC.
+The class `Etcd` implements the API as method calls, and the module `messages` defines the request
+and response types. This package (the etcd dialect) does not implement HTTP or gRPC.
 
 >>> from kvstore.dialects.etcd.messages import Compare, PutRequest, TxnRequest
 >>> etcd = Etcd()
@@ -12,15 +12,16 @@ True
 
 A store created with `CONFIG` numbers revisions consecutively, as etcd does, instead of using log
 indexes (see `Config.counted_from`). A store created with another configuration switches permanently
-to consecutive revisions at the dialect's first write, and its new revisions are greater than all
-its existing indexes.
+to consecutive revisions at the first write through `Etcd`. Revisions created after the switch are
+greater than every log index that the store had applied before.
 
 The dialect differs from etcd 3.4 in these ways:
 
 - compacting at revision 1 discards nothing and may be repeated; etcd rejects a repetition;
 - a watch that starts at the compacted revision reports a deletion made at that revision; etcd omits
   that deletion;
-- sorting keeps equal values in key order; in etcd their order is undefined;
+- in a sorted range response, keys with equal sort values stay in key order; in etcd their order is
+  undefined;
 - a watch that starts at a future revision gets no progress notification before that revision, as in
   etcd 3.5;
 - generated lease IDs are sequential, not random.

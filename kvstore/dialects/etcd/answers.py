@@ -51,7 +51,7 @@ _ERRORS: Final[Mapping[type[Refusal], tuple[Code, str]]] = {
 
 
 def error_of(kind: type[Refusal]) -> EtcdError:
-    """Return the etcd error that corresponds to a kind of refusal."""
+    """Return the etcd error that corresponds to `kind`, one of the store's `Refusal` classes."""
     code, words = _ERRORS[kind]
     return EtcdError(code, f"etcdserver: {words}")
 
@@ -59,8 +59,8 @@ def error_of(kind: type[Refusal]) -> EtcdError:
 def accepted(result: Result) -> Result:
     """Return a successful result unchanged, or raise etcd's error for a refusal.
 
-    If etcd has no equivalent of the refusal, as for an exceeded store quota, the error contains the
-    store's message.
+    If etcd has no equivalent error, as for an exceeded store quota, the `EtcdError` has the code
+    `FAILED_PRECONDITION` and contains the store's own error message.
     """
     if not isinstance(result, Refusal):
         return result
@@ -83,7 +83,7 @@ _SORTS: Final = {
 
 
 def key_value(entry: Entry) -> KeyValue:
-    """Return an entry in etcd's form."""
+    """Convert a store entry to etcd's `KeyValue`."""
     return KeyValue(
         to_bytes(entry.key),
         entry.create_revision,
@@ -95,7 +95,11 @@ def key_value(entry: Entry) -> KeyValue:
 
 
 def event_of(event: Event, *, previous: bool = True) -> WatchEvent:
-    """Return an event in etcd's form. If `previous` is true, include any previous entry."""
+    """Convert a store event to etcd's `WatchEvent`.
+
+    If `previous` is true and the event has the key's previous entry, `prev_kv` is set to that
+    entry.
+    """
     before = None
     if previous and event.previous is not None:
         before = key_value(event.previous)
@@ -106,7 +110,7 @@ def event_of(event: Event, *, previous: bool = True) -> WatchEvent:
 
 
 def range_response(request: RangeRequest, result: RangeOk, revision: int) -> RangeResponse:
-    """Return the response to a read."""
+    """Convert the store's result for a range request to etcd's `RangeResponse`."""
     if request.count_only:
         return RangeResponse(revision, count=result.count)
     kvs, more = tuple(map(key_value, result.entries)), result.more
@@ -119,7 +123,7 @@ def range_response(request: RangeRequest, result: RangeOk, revision: int) -> Ran
 
 
 def put_response(result: Result, revision: int) -> PutResponse:
-    """Return the response to a write."""
+    """Convert the store's result for a put request to etcd's `PutResponse`."""
     if isinstance(result, TxnOk):
         # The first result belongs to the check that the key exists.
         result = result.results[1]
@@ -129,16 +133,17 @@ def put_response(result: Result, revision: int) -> PutResponse:
 
 
 def delete_range_response(result: DeleteOk, revision: int) -> DeleteRangeResponse:
-    """Return the response to a deletion."""
+    """Convert the store's result for a delete request to etcd's `DeleteRangeResponse`."""
     previous = tuple(map(key_value, result.previous))
     return DeleteRangeResponse(revision, result.count, previous)
 
 
 def txn_response(request: TxnRequest, result: TxnOk, before: int, after: int) -> TxnResponse:
-    """Return the response to a transaction.
+    """Convert the store's result for a transaction to etcd's `TxnResponse`.
 
-    Each nested response has the revision at which its operation ran. That revision is `before`
-    until an operation changes a key, and `after` for that operation and all later operations.
+    The response to each operation contains a revision. The revision is `after` for the first
+    operation that changes a key and for all later operations, and `before` for earlier operations.
+    The response to a nested transaction has revision 0, as in etcd.
 
     Args:
         request: The transaction.

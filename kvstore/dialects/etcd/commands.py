@@ -49,8 +49,9 @@ def command_of(request: RequestOp, compacted: int = 0) -> Operation:
 
     Args:
         request: A request that `requests.check` accepts.
-        compacted: etcd's compacted revision. A read of an earlier revision is converted to a read
-            of revision 0, which the store refuses as compacted.
+        compacted: The revision of the last etcd compaction, or 0 if there was none. A read at a
+            revision below `compacted` is converted to a read at revision 0, so that the store
+            rejects the read with `Compacted`.
     """
     match request:
         case RangeRequest():
@@ -71,7 +72,10 @@ def command_of(request: RequestOp, compacted: int = 0) -> Operation:
 
 
 def _put(request: PutRequest) -> Put | Txn:
-    """Return the command that writes a key. With `ignore_lease`, the key must exist."""
+    """Return the store command for a put request.
+
+    If `request.ignore_lease` is set, the command is a transaction that fails unless the key exists.
+    """
     key = to_text(request.key)
     put = Put(
         key,

@@ -1,8 +1,9 @@
 """The mapping between etcd's keys and leases and the store's keys and sessions.
 
-etcd's keys are bytes, and the store's are strings without NUL. Each byte becomes the character with
-the same code point, so ASCII is unchanged. NUL and 0x01 are escaped in a way that preserves key
-order. A lease is a session whose ID is the lease ID in hexadecimal.
+etcd's keys are bytes, and the store's are strings without NUL. Each byte of an etcd key becomes the
+character whose code point is the byte's value, so ASCII keys are unchanged. NUL and 0x01 are
+escaped in a way that preserves key order. An etcd lease is stored as a session whose ID is the
+lease ID written as 16 hexadecimal digits.
 """
 
 from __future__ import annotations
@@ -28,8 +29,8 @@ def to_text(key: bytes) -> str:
 def to_bytes(key: str) -> bytes:
     """Return etcd's key for a store key: the inverse of `to_text`.
 
-    If code outside the dialect wrote a key with code points above 255, the key is returned as
-    UTF-8.
+    A key with code points above 255, which cannot have been written through the etcd API, is
+    encoded as UTF-8.
     """
     try:
         plain = key.encode("latin-1")
@@ -41,7 +42,10 @@ def to_bytes(key: str) -> bytes:
 
 
 def bounds(key: bytes, range_end: bytes) -> tuple[str, str | None]:
-    """Return the first key and the exclusive end (None if unbounded) that a request selects."""
+    """Convert etcd's `key` and `range_end` to a half-open range (start, end) of store keys.
+
+    The end is None if the range has no upper bound.
+    """
     start = to_text(key)
     if not range_end:
         # The range contains only `start`, because any longer escaped key continues with \x01\x01 or
@@ -51,12 +55,15 @@ def bounds(key: bytes, range_end: bytes) -> tuple[str, str | None]:
 
 
 def session_of(lease: int) -> str:
-    """Return the session ID for a lease; the order of positive lease IDs is preserved."""
+    """Return the ID of the store session that represents an etcd lease.
+
+    For positive lease IDs, the session IDs sort in the same order as the lease IDs.
+    """
     return f"{lease & (2**64 - 1):016x}"
 
 
 def lease_of(session: str) -> int:
-    """Return the lease ID for a session; 0 for no session, or a session that is not a lease."""
+    """Return the etcd lease ID for a session ID, or 0 unless the ID is 16 hexadecimal digits."""
     if not _SESSION.fullmatch(session):
         return 0
     number = int(session, 16)

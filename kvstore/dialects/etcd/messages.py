@@ -68,7 +68,10 @@ class KeyValue:
 
 @attrs.frozen
 class RangeRequest:
-    """Read `key`, or the range [`key`, `range_end`). A NUL `range_end` means no upper bound."""
+    """Read `key`, or the range [`key`, `range_end`).
+
+    If `range_end` is a single NUL byte, the range has no upper bound.
+    """
 
     key: bytes
     range_end: bytes = b""
@@ -121,7 +124,10 @@ class Compare:
 
 @attrs.frozen
 class TxnRequest:
-    """Run `success` if every comparison holds, else `failure`, atomically in one revision."""
+    """Run the `success` operations if every comparison holds, otherwise the `failure` operations.
+
+    The transaction is atomic, and all its writes have the same revision.
+    """
 
     compare: tuple[Compare, ...] = ()
     success: tuple[RequestOp, ...] = ()
@@ -168,8 +174,8 @@ class RangeResponse:
 class PutResponse:
     """The response to a `PutRequest`.
 
-    `prev_kv` is the previous entry if the request set `prev_kv` and the key existed; otherwise
-    None.
+    `prev_kv` is the key-value pair before the put, if the request set `prev_kv` and the key
+    existed; otherwise None.
     """
 
     revision: int
@@ -206,7 +212,7 @@ ResponseOp: TypeAlias = RangeResponse | PutResponse | DeleteRangeResponse | TxnR
 
 @attrs.frozen
 class CompactionResponse:
-    """The history below the compacted revision was discarded."""
+    """The response to a compaction. `revision` is the store's current revision."""
 
     revision: int
 
@@ -222,14 +228,17 @@ class LeaseGrantResponse:
 
 @attrs.frozen
 class LeaseRevokeResponse:
-    """The lease was revoked, and its keys were deleted."""
+    """The response to a lease revocation, which also deletes the keys attached to the lease."""
 
     revision: int
 
 
 @attrs.frozen
 class LeaseKeepAliveResponse:
-    """The response to a renewal. `ttl` is the granted TTL in seconds, or 0 for an unknown lease."""
+    """The response to a lease renewal.
+
+    `ttl` is the granted TTL in seconds, or 0 if the lease does not exist.
+    """
 
     revision: int
     id: int
@@ -238,7 +247,10 @@ class LeaseKeepAliveResponse:
 
 @attrs.frozen
 class LeaseTimeToLiveResponse:
-    """The response to a TTL query. `ttl` is the remaining seconds, or -1 for an unknown lease."""
+    """The response to a query for a lease's remaining TTL.
+
+    `ttl` is the remaining time in seconds, or -1 if the lease does not exist.
+    """
 
     revision: int
     id: int

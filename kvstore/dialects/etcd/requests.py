@@ -20,14 +20,15 @@ from kvstore.dialects.etcd.messages import (
 )
 from kvstore.dialects.etcd.sizes import LOG_OVERHEAD, request_size
 
-#: Maximum number of operations or comparisons in a transaction. A nested transaction may use only
-#: the part of the limit that its enclosing transactions have not used.
+#: Maximum number of operations or comparisons in a transaction. The limit for a nested transaction
+#: is reduced by the size of each enclosing transaction, which is the length of the longest of its
+#: `compare`, `success` and `failure` lists.
 OPERATIONS_MAX: Final = 128
 
-#: Maximum size of a write in etcd's log, in bytes.
+#: Maximum size of a write request in bytes, as encoded in etcd's Raft log.
 REQUEST_SIZE_MAX: Final = 1_572_864
 
-#: Bytes by which a gRPC message may exceed the limit for writes.
+#: The number of bytes by which a gRPC message may exceed the maximum size of a write request.
 GRPC_OVERHEAD: Final = 512 * 1024
 
 #: Maximum size of any gRPC request, in bytes.
@@ -37,11 +38,11 @@ _Range = tuple[str, str | None]
 
 
 def sorts_first_keys_only(request: RangeRequest) -> bool:
-    """Return whether etcd applies the limit before it sorts.
+    """Return whether etcd applies `request.limit` before sorting the keys of a range request.
 
     etcd applies the limit first if the request has a limit and a sort target other than the key,
-    but no sort order and no filters. etcd then reads `limit + 1` keys in key order, and sorts only
-    those keys.
+    but no sort order and no filters. In that case, etcd reads the first `limit + 1` keys in key
+    order, and sorts only those keys.
     """
     return (
         request.limit > 0
@@ -60,7 +61,8 @@ def check(
     """Reject a malformed or oversized request, as etcd does.
 
     Raises:
-        EtcdError: A key is missing, fields contradict each other, or the request is too large.
+        EtcdError: The request has an empty key or conflicting fields, is too large, or is a
+            transaction that has too many operations or writes a key twice.
     """
     size, message_max = request_size(request), size_max + GRPC_OVERHEAD
     if size > message_max:
@@ -102,7 +104,10 @@ def _check_txn(request: TxnRequest, budget: int) -> None:
 
 
 def only_reads(request: RequestOp) -> bool:
-    """Return whether etcd treats a request as a read. Reads are exempt from the size limit."""
+    """Return whether `request` is a range request, or a transaction of range requests only.
+
+    etcd exempts these requests from `--max-request-bytes`, but not from the gRPC message limit.
+    """
     if isinstance(request, TxnRequest):
         return all(isinstance(op, RangeRequest) for op in (*request.success, *request.failure))
     return isinstance(request, RangeRequest)

@@ -1,12 +1,13 @@
 """An etcd server without a network: keys, transactions, leases, compaction and watches.
 
 Use this module to port a program from etcd, or to replace etcd in tests. Responses and error
-messages match etcd 3.4; the package docstring lists the differences. Time advances with the `now`
-(milliseconds) of each request, and leases expire in `tick`.
+messages match etcd 3.4; the package docstring lists the differences. The store's clock advances to
+the `now` argument (in milliseconds) of each call, and leases expire when `Etcd.tick` is called.
 
-All the state that etcd replicates is in the store. The store numbers revisions consecutively, and
-etcd's compacted revision is `Store.floor + 1`. Several `Etcd` objects therefore respond
-identically, whether they share one store or use replicas or restored copies of that store.
+All the state that etcd would replicate through Raft is kept in the `Store`, not in the `Etcd`
+object. The store numbers revisions consecutively, and etcd's compacted revision is
+`Store.floor + 1`. Several `Etcd` objects therefore respond identically, whether they share one
+store or use replicas or restored copies of that store.
 """
 
 from __future__ import annotations
@@ -67,7 +68,7 @@ LEASE_TTL_MAX: Final = 9_000_000_000
 #: Minimum lease TTL in seconds, given etcd's default election timeout of one second.
 LEASE_TTL_MIN: Final = 2
 
-# The base of generated lease IDs; few programs choose such large IDs themselves.
+# Generated lease IDs start above this number; few programs choose such large IDs themselves.
 _FIRST_LEASE: Final = 2**62
 
 CONFIG: Final = Config(
@@ -84,7 +85,8 @@ CONFIG: Final = Config(
 )
 """The store configuration for `Etcd`.
 
-It applies etcd's limits, numbers revisions consecutively, and retains all history until compaction.
+The configuration applies etcd's limits, numbers revisions consecutively, and retains all history
+until compaction.
 """
 
 
@@ -99,11 +101,11 @@ class Etcd:
         progress_interval: Milliseconds after which an idle watch that was created with
             `progress_notify` reports progress; 1 or more.
         max_txn_ops: Maximum number of operations in a transaction, like etcd's `--max-txn-ops`.
-        max_request_bytes: Maximum size of a write, like etcd's `--max-request-bytes`; at most
-            2**30.
+        max_request_bytes: Maximum size of a write request in bytes, like etcd's
+            `--max-request-bytes`; at most 2**30.
 
     Raises:
-        ValueError: A number is out of range.
+        ValueError: One of the numeric arguments is out of range.
 
     >>> etcd = Etcd()
     >>> etcd.put(PutRequest(b"name", b"shoal")).revision
@@ -143,7 +145,7 @@ class Etcd:
 
     @property
     def compacted_revision(self) -> int:
-        """The oldest readable revision after the last compaction; 0 if there was none."""
+        """The oldest revision that is still readable, or 0 if the store was never compacted."""
         floor = self.store.floor
         return min(floor + 1, self.revision) if floor else 0
 
@@ -160,8 +162,9 @@ class Etcd:
     def select(self, request: RangeRequest) -> RangeOk:
         """Read keys like `range`, but return the store's result, which is cheaper to build.
 
-        Two cases need further processing by the caller, as in `range_response`: a request with
-        `count_only`, and a request with a `sort_target` but no `sort_order`.
+        The caller must post-process the result, as `range_response` does, in two cases: if the
+        request sets `count_only`, and if the request has a `limit` and a `sort_target` other than
+        KEY but no `sort_order`.
 
         Raises:
             EtcdError: In the same cases as `range`.
@@ -188,7 +191,7 @@ class Etcd:
     def delete_range(
         self, request: DeleteRangeRequest, *, now: int | None = None
     ) -> DeleteRangeResponse:
-        """Delete keys; this creates one revision if any key matched.
+        """Delete a key or a range of keys, and create one new revision if any key was deleted.
 
         Raises:
             EtcdError: The key is empty.
@@ -247,7 +250,7 @@ class Etcd:
         return LeaseGrantResponse(self.revision, lease, ttl)
 
     def lease_revoke(self, id: int, *, now: int | None = None) -> LeaseRevokeResponse:  # noqa: A002
-        """End a lease, and delete its keys as one revision.
+        """Revoke a lease, and delete all keys attached to the lease in a single revision.
 
         Raises:
             EtcdError: The lease is unknown.
@@ -263,7 +266,10 @@ class Etcd:
         return LeaseKeepAliveResponse(self.revision, id, self._granted(id))
 
     def lease_time_to_live(self, id: int, *, keys: bool = False) -> LeaseTimeToLiveResponse:  # noqa: A002
-        """Return a lease's remaining TTL, and optionally its keys in order."""
+        """Return a lease's remaining TTL in seconds, which is -1 if the lease does not exist.
+
+        If `keys` is true, the response also lists the keys attached to the lease, in key order.
+        """
         session = session_of(id)
         deadline = self.store.session_deadline(session)
         if deadline is None:
@@ -278,10 +284,12 @@ class Etcd:
         return LeaseLeasesResponse(self.revision, tuple(sorted(filter(None, leases))))
 
     def tick(self, now: int) -> tuple[int, ...]:
-        """Advance the time and expire the due leases, each in its own revision; return their IDs.
+        """Advance the store's clock, and return the IDs of the leases that expire as a result.
+
+        The keys of each expired lease are deleted in a separate revision.
 
         Args:
-            now: Milliseconds on the caller's clock.
+            now: The current time in milliseconds, on the caller's clock.
         """
         ended: list[int] = []
         more = True
@@ -314,21 +322,24 @@ class Etcd:
         """Advance this server's local clock, so that idle watches report their progress.
 
         Args:
-            now: The time in seconds. If this method is never called, the store's logical time is
-                used.
+            now: The current time in seconds. Until this method is first called, progress intervals
+                are measured on the store's logical clock.
         """
         self._hub.pass_time(now)
 
     def replace_store(self, store: Store) -> None:
-        """Switch to a copy of the store, such as a restored snapshot, and resume the watches."""
+        """Replace the store with another copy, such as one restored from a snapshot.
+
+        Each watch resumes on the new store, after the last revision that the watch has reported.
+        """
         self.store = store
         self._hub.replace(store)
 
     def note_changes(self) -> None:
-        """Queue all unreported changes in the watches, so that a compaction does not lose them.
+        """Copy unreported changes into each watch's queue, so that a compaction cannot lose them.
 
-        Call this method before other code applies a command that compacts the store. The call is
-        not needed otherwise, because watches read changes from the history.
+        Call this method before you compact the store by any means other than `Etcd.compact`. The
+        call is not needed at other times, because watches read changes from the store's history.
         """
         self._hub.watches.ready()
 

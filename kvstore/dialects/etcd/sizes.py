@@ -1,7 +1,7 @@
-"""The size of a request in protocol buffers, which etcd limits.
+"""Computes the size of a request's protocol buffer encoding, to which etcd's size limits apply.
 
-Fields that have their default values are not sent. A tag takes one byte, because all field numbers
-are below 16, except for the `range_end` of a comparison.
+Fields that have their default values are not sent. A field's tag takes one byte, because the field
+numbers are below 16. The only exception is `Compare.range_end`, whose tag takes two bytes.
 
 Source: etcd api/etcdserverpb/rpc.proto, the encoding of protocol buffers.
 """
@@ -22,7 +22,8 @@ from kvstore.dialects.etcd.messages import (
     TxnRequest,
 )
 
-#: Bytes that etcd adds to a write in its log: the request's type and length, and a header.
+#: The number of bytes that etcd adds to a write request in its Raft log: the request's type and
+#: length, and a header.
 LOG_OVERHEAD: Final = 1 + 14
 
 # The members of enumerations whose number is 0, the default.
@@ -65,7 +66,10 @@ def _field_size(value: bytes | int | str) -> int:
 
 
 def _varint(number: int) -> int:
-    """Return the size of a varint: 7 bits per byte; a negative number has 64 bits."""
+    """Return the size in bytes of `number` encoded as a protocol buffer varint.
+
+    Each byte holds 7 bits, and a negative number is encoded as a 64-bit unsigned number.
+    """
     return ((number % 2**64).bit_length() + 6) // 7 or 1
 
 

@@ -28,8 +28,8 @@ from kvstore.watches.watches import Watches
 #: Maximum number of revisions in one response while a watch catches up.
 BATCH_REVISIONS: Final = 1000
 
-#: Maximum number of changes kept for one watch across a compaction; a watch that lags further is
-#: cancelled.
+#: Maximum number of unreported changes that one watch queues. A watch is cancelled if a compaction
+#: discards unreported changes that did not fit in the queue.
 PENDING_MAX: Final = 10_000
 
 #: Milliseconds after which an idle watch that was created with `progress_notify` reports progress.
@@ -50,8 +50,8 @@ class _Watch:
         id: The watch ID within the stream.
         request: The request that created the watch.
         created: The store's revision when the watch was created. Changes after this revision are
-            reported in one response per revision. Earlier changes are combined into larger
-            responses.
+            reported in one response per revision. Changes up to this revision are reported in
+            responses that may each cover several revisions.
     """
 
     id: int
@@ -84,21 +84,24 @@ class WatchHub:
         return min(self.store.clock / 1000 if self._time is None else self._time, TIME_MAX)
 
     def pass_time(self, now: float) -> None:
-        """Set the hub's local time, in seconds.
+        """Set the current time, in seconds, that the hub uses to schedule progress notifications.
 
-        The local time can advance while no command is applied, unlike the store's logical clock.
+        Unlike the store's logical clock, this time can advance while no command is applied.
         """
         self._time = now
 
     def begin(self, stream: WatchStream, spec: WatchSpec) -> int:
-        """Start a watch for a stream, and return its number, which is unique within the hub."""
+        """Start a watch for `stream`, and return a number that identifies the watch in this hub.
+
+        The number is not the etcd watch ID, which is unique only within a stream.
+        """
         number = self.watches.watch(spec, self.now)
         self._streams[number] = stream
         self._seen = None
         return number
 
     def end(self, numbers: Iterable[int]) -> None:
-        """Cancel the watches with these numbers."""
+        """Cancel the watches identified by `numbers`, which were returned by `begin`."""
         for number in tuple(numbers):
             self.watches.cancel(number)
             self.forget(number)
@@ -108,7 +111,7 @@ class WatchHub:
         del self._streams[number]
 
     def distribute(self) -> tuple[WatchStream, ...]:
-        """Dispatch new changes to their streams, and return the streams that received any."""
+        """Mark the watches that have new events or progress as ready, and return their streams."""
         present = self.store.state.tree.history.sequence, self.now
         if present == self._seen:
             return ()
@@ -125,9 +128,9 @@ class WatchHub:
         return tuple(found)
 
     def replace(self, store: Store) -> None:
-        """Switch to another copy of the store.
+        """Replace the watched store with `store`, and resume every watch on the new store.
 
-        The new copy must contain every change that the current store contains.
+        The new store must contain every change that the current store contains.
         """
         streams = dict.fromkeys(self._streams.values())
         reached = {
@@ -199,9 +202,10 @@ class WatchStream:
         return watch in self._numbers
 
     def create(self, request: WatchCreateRequest) -> int:
-        """Start a watch and return its ID, or -1 if it is rejected.
+        """Start a watch and return its watch ID, or return -1 if the request is rejected.
 
-        For a rejected watch, a queued response gives the reason.
+        If the request is rejected, `poll` returns a response whose `cancel_reason` gives the
+        reason.
 
         Raises:
             ValueError: The stream is closed.
@@ -235,14 +239,14 @@ class WatchStream:
         return NO_WATCH
 
     def cancel(self, watch: int, *, is_denied: bool = False) -> None:
-        """Cancel a watch. The confirmation is queued after the watch's pending changes.
+        """Cancel a watch, and queue a `canceled` response after the watch's unreported changes.
 
         If the stream has no watch with this ID, no response is queued.
 
         Args:
             watch: The watch ID.
-            is_denied: Whether the user has lost read permission; if so, pending changes are
-                dropped.
+            is_denied: Whether the watch is cancelled because the client has lost read permission.
+                If true, the watch's unreported changes are dropped.
         """
         if not is_denied:
             self.take_all()
@@ -252,11 +256,11 @@ class WatchStream:
             self._waiting.append(WatchResponse(self._revision, watch, canceled=True))
 
     def progress(self) -> None:
-        """Request a progress notification, which follows all changes up to the current revision.
+        """Queue all unreported changes, then a progress notification with the current revision.
 
-        No response is queued while any watch of the stream waits for a future start revision.
-        A notification would make a reconnecting client resume that watch from the reported
-        revision, which is before the requested start revision.
+        The notification is omitted while any watch of the stream has a start revision in the
+        future. If the notification were sent, a reconnecting client would resume such a watch from
+        the notification's revision, which is earlier than the requested start revision.
 
         Raises:
             ValueError: The stream is closed.
@@ -267,7 +271,7 @@ class WatchStream:
             self._waiting.append(WatchResponse(self._revision, NO_WATCH))
 
     def poll(self) -> WatchResponse | None:
-        """Return the next response, or None."""
+        """Return the stream's next response, or None if there is nothing to report."""
         while not self._waiting and self._take():
             pass
         return self._waiting.popleft() if self._waiting else None
@@ -275,15 +279,15 @@ class WatchStream:
     # --- for the server
 
     def note_changes(self) -> None:
-        """Queue all unreported changes in the watches, so that a compaction does not lose them."""
+        """Copy unreported changes to each watch's queue, so that a compaction cannot lose them."""
         self._hub.watches.ready()
 
     def go_on(self, reached: Mapping[int, int]) -> None:
         """Restart all watches after the hub has switched to another store.
 
         Args:
-            reached: For each watch number, the revision up to which the watch has reported all
-                changes.
+            reached: A mapping from the number that `WatchHub.begin` returned for a watch to the
+                revision up to which the watch has reported all changes.
         """
         watches = dict(self._watches)
         self._watches.clear()
@@ -332,7 +336,7 @@ class WatchStream:
         return None
 
     def _free_id(self) -> int:
-        """Return an unused ID, assigned sequentially as in etcd's streams."""
+        """Return the next unused watch ID. As in etcd, each stream assigns IDs upward from 0."""
         while self._next_id in self._numbers:
             self._next_id += 1
         self._next_id += 1
