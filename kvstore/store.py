@@ -1,4 +1,4 @@
-"""The store: a deterministic state machine that applies commands and serves direct reads.
+"""The store: a deterministic state machine that applies commands and serves local reads.
 
 This module defines only the order in which a command is checked, applied and reported. The commands
 are implemented in applying/, and the data structures in state/.
@@ -78,7 +78,7 @@ _HANDLERS: Final[Mapping[type, Callable[[State, Any], Result]]] = {
 
 
 class Store:
-    """A key-value tree as a replicated state machine.
+    """A hierarchical key-value store, implemented as a state machine for a replicated log.
 
     Args:
         config: The initial configuration, which must be the same on every replica. Use the
@@ -119,8 +119,8 @@ class Store:
     ) -> Applied:
         """Apply the next command of the log.
 
-        Every command from a log produces a result, which may be a refusal. An exception indicates a
-        bug in the calling program, and leaves the store unchanged.
+        Every command from a log produces a result; a rejected command produces a `Refusal`. An
+        exception indicates a bug in the calling program, and leaves the store unchanged.
 
         Args:
             command: The command.
@@ -137,10 +137,10 @@ class Store:
                 clients. A larger result is replaced by `AnswerTooLarge`. None means no limit.
 
         Returns:
-            The result and the changes.
+            An `Applied` object with the command's result and the changes that it made to keys.
 
         Raises:
-            StaleIndex: `index` is not above the last one applied.
+            StaleIndex: `index` is not greater than the last applied index.
             TypeError: `command` is not a command, an argument has the wrong type, or `index` is
                 None and a field of the command has the wrong type.
             ValueError: `index` or `now` is out of range.
@@ -231,13 +231,13 @@ class Store:
     def query(
         self, command: Command, *, actor: str | None = None, answer_max: int | None = None
     ) -> Result:
-        """Execute a read with the permissions of an actor, without using a log index.
+        """Execute a read-only command locally, outside the log, and enforce access control.
 
         Args:
             command: `Get`, `Range`, `Count`, `Keys`, or a `Txn` that contains only these commands
                 and `Check`.
-            actor: As in `apply`.
-            answer_max: As in `apply`.
+            actor: The accessor ID of the token whose permissions apply; None for anonymous access.
+            answer_max: Maximum size of the result in bytes, or None for no limit.
 
         Returns:
             The result that `apply` would return; `Malformed` for a command that may write.
@@ -290,8 +290,8 @@ class Store:
             revision: The revision to read, or None for the current one.
 
         Raises:
-            CompactedRevision: `revision` is below the floor of the history.
-            FutureRevision: `revision` is above the applied index.
+            CompactedRevision: `revision` is older than `floor`, the oldest readable revision.
+            FutureRevision: `revision` is greater than the newest readable revision.
 
         Complexity: O(1); for a past revision, O(changes to the key since that revision).
         """
@@ -320,19 +320,19 @@ class Store:
         limit: int | None = None,
         after: str | None = None,
     ) -> RangeOk:
-        """Return the entries of a selection in key order; `Range` has more options.
+        """Return the entries of a prefix or key range, in key order; `Range` has more options.
 
         Args:
             prefix: Select the keys that begin with this string; or use `start` and `end`.
             start: The first key of the range.
             end: The exclusive end of the range, or None for no upper bound.
             revision: The revision to read, or None for the current one.
-            limit: Maximum number of entries, or None.
-            after: Continue after this key.
+            limit: Maximum number of entries, or None for no limit.
+            after: Return only keys that sort after this key, for pagination.
 
         Raises:
-            CompactedRevision: `revision` is below the floor of the history.
-            FutureRevision: `revision` is above the applied index.
+            CompactedRevision: `revision` is older than `floor`, the oldest readable revision.
+            FutureRevision: `revision` is greater than the newest readable revision.
             ValueError: The arguments conflict, or one has the wrong type or is out of range.
 
         Complexity: O(log n + entries returned).
@@ -351,7 +351,7 @@ class Store:
         end: str | None = None,
         revision: int | None = None,
     ) -> int:
-        """Return the number of selected keys. The arguments and exceptions are those of `range`.
+        """Count the keys under a prefix or in a range; see `range` for arguments and exceptions.
 
         Complexity: O(log n) at the current revision.
         """
@@ -372,7 +372,7 @@ class Store:
 
         This method raises the same exceptions as `range`.
 
-        Complexity: O(names * log n) at the current revision, however many keys are grouped.
+        Complexity: O(names returned * log n) at the current revision.
         """
         return self._read(reading.keys, Keys(prefix, separator, limit, after, revision))
 
@@ -387,11 +387,11 @@ class Store:
         return map(records.__getitem__, self._state.tree.keys.between(prefix, prefix_end(prefix)))
 
     def changes_since(self, revision: int, prefix: str = "") -> tuple[Event, ...]:
-        """Return the changes below a prefix after a revision, deletions included, in order.
+        """Return the writes and deletions of keys under `prefix` after `revision`, oldest first.
 
         Raises:
-            CompactedRevision: `revision` is below the floor of the history.
-            FutureRevision: `revision` is above the applied index.
+            CompactedRevision: `revision` is older than `floor`, the oldest readable revision.
+            FutureRevision: `revision` is greater than the newest readable revision.
 
         Complexity: O(changes to all keys since `revision`).
         """
@@ -405,20 +405,20 @@ class Store:
         )
 
     def index_of(self, key: str) -> int:
-        """Return the index of the last change of a key, deletions included.
+        """Return the revision at which a key was last written or deleted.
 
-        For an absent key whose history was compacted, the index is the lower of `floor` and the
-        index of the last change in the key's directory. For a key that never existed, the index is
-        1, or 0 before the first command. The index never decreases.
+        For an absent key whose history was compacted, the result is the lower of `floor` and the
+        revision of the last change in the key's directory. Before any compaction, a key that never
+        existed returns 1 (0 before the first command). The result for a key never decreases.
         """
         check_text("key", key)
         return self._state.index_to_wait(self._state.tree.index_of(key))
 
     def index_below(self, prefix: str) -> int:
-        """Return the index of the last change of any key below a prefix, deletions included.
+        """Return the revision at which any key under a prefix was last written or deleted.
 
-        The index never decreases, and changes to keys outside the prefix do not affect it. After
-        compaction, this method estimates the index in the same way as `index_of`.
+        The result never decreases, and changes to keys outside the prefix do not affect it. If the
+        last change was a compacted deletion, the result is an estimate that is at most `floor`.
 
         Complexity: O(1) for "" and for prefixes that end with the separator and have at most
         `kvstore.state.directories.LEVELS_MAX` levels; otherwise O(keys below the prefix).
@@ -441,15 +441,15 @@ class Store:
 
     @property
     def applied_index(self) -> int:
-        """The index of the last command applied, 0 before the first."""
+        """The log index of the last applied command, or 0 if no command has been applied."""
         return self._state.applied
 
     @property
     def revision(self) -> int:
-        """The index of the last command that changed a key, 0 before the first.
+        """The revision of the last change to any key, or 0 if no key has changed yet.
 
-        If revisions are consecutive (`Config.counted_from`), this is the latest revision number
-        instead. The first change then has revision 2 or greater.
+        By default, a revision is the log index of the command that made the change. If
+        `Config.counted_from` is set, revisions are consecutive numbers that start after that value.
         """
         return self._state.tree.revision
 
@@ -488,7 +488,7 @@ class Store:
 
     @property
     def state(self) -> State:
-        """The internal state, for use by watches and dialects. Do not modify it."""
+        """The internal state, for use by watches and compatibility layers. Do not modify it."""
         return self._state
 
     @property
@@ -562,10 +562,10 @@ class Store:
 
     @classmethod
     def importer(cls, header: Mapping[str, Scalar], since: int | None = None) -> StoreImporter:
-        """Start importing a new store from the header of a view.
+        """Return an importer that builds a new store from an exported snapshot (see `view`).
 
         Args:
-            header: The header.
+            header: The snapshot's header, `View.header`.
             since: Must be None. To import an incremental export, call `continuation` on an older
                 store.
 
@@ -577,7 +577,7 @@ class Store:
         return StoreImporter(Importer(header), cls._of)
 
     def continuation(self, header: Mapping[str, Scalar], since: int | None) -> StoreImporter:
-        """Start applying the incremental export of a view to this store.
+        """Return an importer that applies a snapshot of the changes after `since` to this store.
 
         The import updates this store in place, and the importer's `finish` returns this store. If a
         command is applied to this store before `finish` is called, `finish` raises.
@@ -639,7 +639,7 @@ class Store:
     def _read(
         self, read: Callable[[State, CommandT], ResultT | Refusal], command: CommandT
     ) -> ResultT:
-        """Run a read without access control."""
+        """Return `read(state, command)` with access control disabled; raise if it is rejected."""
         state = self._state
         guarded, state.guarded = state.guarded, False
         try:
@@ -653,7 +653,7 @@ class Store:
 
 @attrs.frozen
 class StoreImporter:
-    """Builds a store from the rows of a view.
+    """Builds a store from the rows of a snapshot that `Store.view` exported.
 
     Args:
         source: The importer that builds a state from the rows.
@@ -664,7 +664,7 @@ class StoreImporter:
     _make: Callable[[State], Store]
 
     def add(self, section: str, rows: list[Any]) -> None:
-        """Add rows of a section. Sections must be added in the order of `export.SECTIONS`.
+        """Import rows of one snapshot section. Add sections in the order of `export.SECTIONS`.
 
         Raises:
             ImportRefused: A row is malformed or out of order.
@@ -672,7 +672,7 @@ class StoreImporter:
         self._source.add(section, rows)
 
     def finish(self, digest: int | None = None) -> Store:
-        """Return the store.
+        """Complete the import, and return the resulting store.
 
         Args:
             digest: The digest that the store must have, or None to skip that check.
@@ -695,12 +695,12 @@ class Stats:
 
     Attributes:
         keys: Number of existing keys.
-        history: Number of changes in the history above the floor.
+        history: Number of changes in the history that have not been compacted.
         floor: The oldest revision that can be read.
         sessions: Number of open sessions.
         deadlines: Number of keys with a TTL.
-        directories: Number of directories in the prefix index.
-        views: Number of open views.
+        directories: Number of directories for which the store tracks the last change.
+        views: Number of open point-in-time views (see `Store.view`).
     """
 
     keys: int
@@ -713,7 +713,7 @@ class Stats:
 
 
 def _error_of(refusal: Refusal) -> Exception:
-    """Return the exception that a direct read raises for a refusal."""
+    """Convert a `Refusal` to the exception that a method such as `Store.range` raises."""
     if isinstance(refusal, Compacted):
         return CompactedRevision(refusal.revision, refusal.floor)
     if isinstance(refusal, Future):

@@ -1,4 +1,7 @@
-"""The invariants between the parts of the state. The checks read all keys and are for tests."""
+"""Consistency checks between the parts of a store's state, such as keys, history and sessions.
+
+The checks read every key, so they are intended for tests.
+"""
 
 from __future__ import annotations
 

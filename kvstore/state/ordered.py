@@ -40,7 +40,8 @@ class OrderedKeys:
         """Return at most `limit` keys from `low` (inclusive) to `high` (exclusive).
 
         Args:
-            low: The start of the range; "" starts after the hidden keys.
+            low: The inclusive start of the range. "" selects from the first key but skips hidden
+                keys (keys that begin with a NUL character).
             high: The exclusive end of the range, or None for no upper bound.
             limit: Maximum number of keys, or None for all.
             reverse: Whether to return the keys in descending order, starting at the end of the
@@ -53,11 +54,17 @@ class OrderedKeys:
         return list(found if limit is None else islice(found, min(limit, len(self._keys))))
 
     def has(self, low: str, high: str | None) -> bool:
-        """Return whether there is a key from `low` up to but not including `high`."""
+        """Return whether the range from `low` (inclusive) to `high` (exclusive) contains a key.
+
+        A `high` of None means no upper bound.
+        """
         return bool(self.between(low, high, 1))
 
     def count(self, low: str, high: str | None) -> int:
-        """Return how many keys there are from `low` up to but not including `high`."""
+        """Return the number of keys from `low` (inclusive) to `high` (exclusive).
+
+        A `high` of None means no upper bound.
+        """
         keys = self._keys
         low = low or VISIBLE
         if high is not None and high <= low:

@@ -21,7 +21,7 @@ def key_size(key: str) -> int:
 
 
 def weight(key: str, value_size: int | None) -> tuple[int, int]:
-    """Return the (keys, bytes) that one key counts towards a quota.
+    """Return one key's contribution to a quota: (1, size of the key and its value in bytes).
 
     If `value_size` is None, the key is absent and the result is (0, 0).
     """
@@ -32,7 +32,8 @@ class Quotas:
     """The quota limits and the current usage of each prefix.
 
     Attributes:
-        table: The limits of each prefix.
+        table: The (maximum keys, maximum bytes) pair of each prefix that has a quota. None in a
+            pair means no limit.
     """
 
     def __init__(self) -> None:
@@ -65,7 +66,8 @@ class Quotas:
     def above(self, key: str) -> Iterator[str]:
         """Yield the prefixes of quotas that apply to a key, the shortest first.
 
-        A quota on the whole store excludes hidden keys.
+        A quota on the whole store (the prefix "") does not apply to hidden keys, which begin with a
+        NUL character.
         """
         is_hidden = key.startswith(HIDDEN)
         for length in self._lengths:
@@ -75,7 +77,9 @@ class Quotas:
                 yield key[:length]
 
     def exceeded(self, moves: Iterable[tuple[str, int, int]]) -> QuotaExceeded | None:
-        """Return the refusal for the first quota that `moves` would exceed, or None.
+        """Return `QuotaExceeded` if the changes in `moves` would exceed a quota; otherwise None.
+
+        If several quotas would be exceeded, the result names the prefix that sorts first.
 
         Changes that shrink a subtree are always allowed, even if the subtree is over its quota.
 
@@ -95,7 +99,10 @@ class Quotas:
         return None
 
     def count(self, key: str, keys: int, size: int) -> None:
-        """Record how many keys and bytes a change added; negative numbers mean removal."""
+        """Add `keys` keys and `size` bytes to the usage of every quota that applies to `key`.
+
+        Negative numbers reduce the usage.
+        """
         for prefix in self.above(key):
             has_keys, has_size = self._usage[prefix]
             self._usage[prefix] = (has_keys + keys, has_size + size)

@@ -1,7 +1,8 @@
-"""Sequence counters: the numbers that each directory has issued to sequential keys.
+"""Per-directory counters that generate the numeric suffixes of sequential keys.
 
-A counter counts issued numbers, not existing keys, so a name is never issued twice. For comparison,
-ZooKeeper uses a 32-bit counter that counts every created child, sequential or not.
+Deleting a key does not decrease its directory's counter, so a sequential key name is never
+generated twice. For comparison, ZooKeeper uses a 32-bit counter that counts every created child,
+sequential or not.
 
 A `DeleteRange` that covers a whole directory also removes the directory's counter, so that counters
 do not accumulate. The store records the highest value of any removed counter, and every new counter
@@ -24,7 +25,8 @@ class Sequences:
     """The next sequence number of each directory.
 
     Attributes:
-        table: The next number by directory. The greatest removed counter is stored under `LOST`.
+        table: The next number by directory. The highest value of any counter that was removed is
+            stored under the key `LOST`; new counters start from that value.
     """
 
     def __init__(self) -> None:
@@ -48,7 +50,10 @@ class Sequences:
         self.table.assign(directory, number)
 
     def covered(self, low: str, high: str | None) -> list[str]:
-        """Return, in order, the directories that have a counter and lie entirely within a range."""
+        """Return the sorted directories that have a counter and lie entirely within a key range.
+
+        The range extends from `low` (inclusive) to `high` (exclusive, or None for no upper bound).
+        """
         root = [""] if low == "" and high is None and "" in self.table else []
         return root + [name for name in self._names.between(low, high) if _ends_by(name, high)]
 

@@ -1,8 +1,10 @@
 """Sessions, which hold locks and own keys until they end.
 
-This module holds the sessions by ID, with their bindings, keys and deadlines, and the lock delays
-that remain after sessions end. All times are logical times, which come from the log. Deadlines
-therefore survive a leader change, a restart and a snapshot.
+This module holds the sessions by ID, with each session's deadline, keys and bindings (the names of
+the resources that the session depends on). The module also holds lock delays: the periods after a
+session ends during which its locks cannot be acquired. All times are milliseconds of logical time,
+which is derived from the timestamps in the replicated log. Deadlines therefore survive a leader
+change, a restart and a snapshot.
 
 Source: Consul agent/consul/state/session.go, with deadlines and delays made part of the state.
 """
@@ -21,20 +23,21 @@ from kvstore.state.tables import Table, drop
 
 @attrs.frozen
 class Session:
-    """One session.
+    """A client session, which can hold locks and own keys, like a Consul session or an etcd lease.
 
     Attributes:
         id: The session ID.
         ttl: The TTL in milliseconds, before it is multiplied by `Config.session_grace`; None for no
             expiry.
-        on_end: The action to take on the session's locked keys when the session ends.
+        on_end: Whether the keys that the session has locked are unlocked ("release") or deleted
+            ("delete") when the session ends.
         lock_delay: Milliseconds for which the session's locks cannot be acquired after the session
             ends.
         bindings: Names of resources that the session depends on. An `Invalidate` of any of these
             names ends the session.
         name: A human-readable name.
-        meta: Opaque pairs of strings.
-        create_revision: The index of the command that opened the session.
+        meta: Client metadata as (name, value) pairs, which the store does not interpret.
+        create_revision: The log index of the command that opened the session.
     """
 
     id: str
@@ -48,9 +51,9 @@ class Session:
 
     @property
     def node(self) -> str:
-        """The session's node, from its first "node:..." binding; "" if it has none.
+        """The node name in the session's first "node:<name>" binding, or "" if there is none.
 
-        Permissions on a session are checked against its node.
+        Access control rules for sessions are matched against this node name.
         """
         for binding in self.bindings:
             if binding.startswith("node:"):
@@ -59,12 +62,13 @@ class Session:
 
 
 class Sessions:
-    """All sessions, with the keys and the bindings of each.
+    """The store's open sessions, the keys that each session locks or owns, and the lock delays.
 
     Attributes:
         table: The sessions by ID.
-        deadlines: The expiry time of each session that has a TTL.
-        delays: The time at which the lock delay of each key ends.
+        deadlines: The expiry time of each session that has a TTL, in milliseconds of logical time.
+        delays: For each key with a lock delay, the logical time from which the key can be locked
+            again.
     """
 
     def __init__(self) -> None:
@@ -101,7 +105,10 @@ class Sessions:
             drop(self._bound, binding, session.id)
 
     def replace(self, sessions: Iterable[tuple[Session, int | None]]) -> None:
-        """Replace all sessions and their deadlines, but preserve each session's set of keys."""
+        """Replace all sessions with the given (session, deadline or None) pairs.
+
+        The record of which keys each session ID locks or owns is preserved.
+        """
         self.table, self.deadlines, self._bound = Table(), Deadlines(), {}
         for session, deadline in sessions:
             self.add(session)
@@ -109,7 +116,7 @@ class Sessions:
                 self.deadlines.put(session.id, deadline)
 
     def parties(self) -> set[str]:
-        """Return the sessions that lock or own keys."""
+        """Return the IDs of the sessions that lock or own at least one key."""
         return set(self._keys)
 
     def keys(self, session: str) -> list[str]:
@@ -135,12 +142,15 @@ class Sessions:
         return gains
 
     def bound(self, bindings: Iterable[str]) -> list[str]:
-        """Return the sessions that have any of these bindings, sorted by ID."""
+        """Return the sorted IDs of the sessions that depend on any resource named in `bindings`."""
         found = {id_ for binding in bindings for id_ in self._bound.get(binding, ())}
         return sorted(found)
 
     def bind(self, key: str, old: LockAndTtl | None, new: LockAndTtl | None) -> None:
-        """Update the sessions' key sets after a key's lock and TTL change from `old` to `new`."""
+        """Update the record of which sessions lock or own `key`.
+
+        `old` and `new` are the key's lock, owner and TTL fields before and after a change.
+        """
         for session in _parties(old):
             drop(self._keys, session, key)
         for session in _parties(new):
@@ -158,7 +168,7 @@ class Sessions:
 
 
 def _parties(lock_and_ttl: LockAndTtl | None) -> tuple[str, ...]:
-    """Return the sessions that lock or own a key, each once."""
+    """Return the IDs of a key's lock holder and owner session, without duplicates."""
     if lock_and_ttl is None:
         return ()
     holder, owner = lock_and_ttl[LOCK_SESSION], lock_and_ttl[OWNER]

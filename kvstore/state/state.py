@@ -1,8 +1,9 @@
-"""The replicated state, through which every change to a key passes.
+"""The store's replicated state. Commands change keys only through the `State` class.
 
 This module keeps the parts of the state consistent by applying the effects of each change to
 sessions, deadlines and quotas. It contains no command logic. The commands are implemented in
-`kvstore.applying`, using the interface that `State` shares with a transaction's `Draft`.
+`kvstore.applying`, using the interface that `State` shares with `Draft`, which holds a
+transaction's uncommitted changes.
 """
 
 from __future__ import annotations
@@ -35,16 +36,19 @@ class State:
 
     Attributes:
         config: The configuration.
-        tree: Keys, history and prefix index.
-        applied: The index of the command last applied, or being applied.
+        tree: The keys, their change history, and the revision of the last change in each directory.
+        applied: The log index of the command that is being applied or was applied last.
         index: The revision assigned to the changes of the current or last command. The value equals
             `applied` unless `Config.counted_from` is set.
-        counted_from: A copy of `Config.counted_from`, which is 0 unless revisions are consecutive.
+        counted_from: A copy of `Config.counted_from`. 0 means that revisions are log indexes;
+            otherwise revisions are consecutive numbers that start after this value.
         clock: Logical time in milliseconds.
-        offset: The offset that converts the proposer's `now` to logical time.
-        now: The proposer's time for the current command, or None if the command has no time.
-        actor: The accessor ID of the current command's token, or None.
-        answer_max: The maximum size in bytes of the current command's result, or None.
+        offset: The milliseconds that are added to the proposer's time (`now`) to obtain logical
+            time.
+        now: The current command's timestamp in milliseconds on the proposer's clock, or None if the
+            command has no timestamp.
+        actor: The accessor ID of the current command's ACL token, or None for the anonymous token.
+        answer_max: The maximum size in bytes of the current command's result, or None for no limit.
         sessions: Sessions, their deadlines, and lock delays.
         deadlines: The expiry times of keys that have a TTL.
         sequences: The next sequence number of each directory that has a counter.
@@ -84,7 +88,10 @@ class State:
     def update(
         self, old: Record, value: bytes, flags: int, bonds: LockAndTtl | None, cause: int
     ) -> Record:
-        """Replace a key's contents and return its record; `bonds` is the new `LockAndTtl`."""
+        """Replace the contents of the key whose current record is `old`; return the new record.
+
+        `bonds` contains the key's new lock, owner and TTL fields, or is None if the key has none.
+        """
         new = self.tree.update(self.index, old, value, flags, bonds, cause)
         if self.limited or bonds is not old[LOCK_AND_TTL]:
             self.follow(old[KEY], old, new)
@@ -93,7 +100,10 @@ class State:
     def create(
         self, key: str, value: bytes, flags: int, bonds: LockAndTtl | None, cause: int
     ) -> Record:
-        """Add a key that is absent and return its record; `bonds` is the key's `LockAndTtl`."""
+        """Create a key that does not exist yet, and return its record.
+
+        `bonds` contains the key's lock, owner and TTL fields, or is None if the key has none.
+        """
         new = self.tree.create(self.index, key, value, flags, bonds, cause)
         if self.limited or bonds is not None:
             self.follow(key, None, new)
@@ -117,7 +127,7 @@ class State:
             self.quotas.count(*_gain(key, old, None if new is None else len(new[VALUE])))
 
     def rearm(self, key: str, ttl: int) -> int:
-        """Restart a key's TTL, and return its deadline."""
+        """Set a key to expire `ttl` milliseconds from now; return the deadline in logical time."""
         return self.deadlines.arm(key, self.clock, ttl)
 
     def put_sequence(self, directory: str, number: int) -> None:
@@ -143,14 +153,18 @@ class State:
     # --- the rest of the `Writer` interface
 
     def force(self, key: str) -> None:
-        """Do nothing, because `State.update`, unlike a `Draft`, always records a change."""
+        """Do nothing; this method exists for compatibility with a transaction's `Draft`.
+
+        `Draft.force` records a write to `key` as a change even if the contents are unchanged.
+        `State.update` always records a change.
+        """
 
     def past(self, key: str, revision: int) -> Record | None:
-        """Return the record of a key at a revision."""
+        """Return the record that a key had at `revision`, or None if the key was absent."""
         return self.tree.past(key, revision)
 
     def past_between(self, low: str, high: str | None, revision: int) -> list[Record]:
-        """Return the records of a range at a revision, in order."""
+        """Return the records that the keys in [`low`, `high`) had at `revision`, in key order."""
         return self.tree.past_between(low, high, revision)
 
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
@@ -165,21 +179,22 @@ class State:
         return revision >= self.tree.revision
 
     def index_to_wait(self, index: int) -> int:
-        """Return `index` for use in a blocking query, replacing 0 with 1 after the first command.
+        """Return `index`, or 1 if `index` is 0 and the store already has a readable revision.
 
-        Clients pass an index of 0 to mean "do not block".
+        Clients pass the result to their next blocking query, where 0 would mean "do not block".
         """
         return index or min(1, self.newest)
 
     # --- permissions
 
     def denied(self, operation: str, label: str) -> Refusal | None:
-        """Return a refusal if the actor lacks permission for an operation, or None.
+        """Return `Denied` unless the current command's token permits an operation; otherwise None.
 
         Args:
             operation: The name of an operation in `kvstore.acl.access.OPERATIONS`. The operation
                 must be one that requires a permission.
-            label: The target of the operation: a key, a session's node, or "" for the whole store.
+            label: The target of the operation: a key, the name of the node that a session is bound
+                to, or "" for the whole store.
         """
         if not self.guarded:
             return None
@@ -202,7 +217,10 @@ class State:
     def range_denied(
         self, operation: str, low: str, high: str | None, *, level: Level = Level.WRITE
     ) -> Refusal | None:
-        """Return a refusal unless the actor has permission on the whole range."""
+        """Return `Denied` unless the current command's token has `level` access to a key range.
+
+        Return None if the token has that access to every key in [`low`, `high`).
+        """
         if not self.guarded:
             return None
         authorizer = self.acl.authorizer(self.actor, self.clock)
@@ -232,7 +250,7 @@ class State:
     # --- commands and revisions
 
     def begin(self, index: int, now: int | None, actor: str | None, answer_max: int | None) -> None:
-        """Store the index, time, actor and result size limit of the command about to be applied."""
+        """Record the next command's log index, timestamp, accessor ID and result size limit."""
         self.applied = self.index = index
         self.now = now
         self.actor = actor
@@ -250,13 +268,19 @@ class State:
         return last if last > first else first  # noqa: FURB136 (`max` takes three times as long)
 
     def next_revision(self) -> None:
-        """Start the next consecutive revision. Call this only if `Config.counted_from` is set."""
+        """Set `index`, the revision that new changes receive, to the newest revision plus 1.
+
+        Call this method only if revisions are consecutive (`Config.counted_from` is not 0).
+        """
         self.index = self.newest + 1
 
     # --- time
 
     def advance(self, now: int) -> None:
-        """Advance logical time to match the proposer's time. Logical time never decreases."""
+        """Advance logical time to the proposer's time `now` plus `offset`, in milliseconds.
+
+        Logical time never decreases.
+        """
         clock = now + self.offset
         if clock > self.clock:
             self.clock = clock if clock < INTEGER_MAX else INTEGER_MAX  # noqa: FURB136
@@ -269,7 +293,7 @@ class State:
         return min((deadline for deadline in both if deadline is not None), default=None)
 
     def trim_history(self) -> list[Change]:
-        """Trim the history to its limit, and free a batch of changes that are no longer needed.
+        """Compact the change history to its configured limit, and free some compacted changes.
 
         Returns:
             The changes that were freed.
@@ -284,7 +308,10 @@ class State:
     def room(
         self, key: str, old: Record | None, size: int, lock_and_ttl: LockAndTtl | None, /
     ) -> Refusal | None:
-        """Call `over_limit` for a single change to a key."""
+        """Return a refusal if one write would exceed a session's key limit or a quota.
+
+        `old` is the key's current record, and `size` is the size of the new value in bytes.
+        """
         return self.over_limit([(key, old, size, lock_and_ttl)])
 
 

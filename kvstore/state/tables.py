@@ -1,7 +1,8 @@
 """A dict that supports point-in-time views.
 
-Small parts of the state are held in such tables. Opening a view copies nothing. While a view is
-open, the first write to a row saves the old row for the view.
+The store keeps the small parts of its state, such as sessions and quotas, in `Table` objects.
+Opening a view copies nothing. While a view is open, the first write to a row (a dict item) saves
+the row's old value for the view.
 
 The unrelated helper `drop` removes an item from a dict of dicts, and removes the inner dict if that
 dict becomes empty.
@@ -29,8 +30,8 @@ class Frozen(Generic[ValueT]):
     """A view of a table at the time when the view was opened.
 
     Attributes:
-        saved: The original values of the rows that have been written, by key; None for a row that
-            was absent.
+        saved: For each key that has been written since the view was opened, the key's value when
+            the view was opened, or None if the key was absent.
     """
 
     __slots__ = ("_rows", "saved")
@@ -40,11 +41,14 @@ class Frozen(Generic[ValueT]):
         self.saved: dict[str, ValueT | None] = {}
 
     def get(self, key: str) -> ValueT | None:
-        """Return the row of a key, or None."""
+        """Return the value that `key` had when the view was opened, or None if it was absent."""
         return self.saved[key] if key in self.saved else self._rows.get(key)
 
     def __iter__(self) -> Iterator[tuple[str, ValueT]]:
-        """Iterate over the keys, in order, with their rows. Complexity: O(n log n) up front."""
+        """Iterate over the view's (key, value) pairs in key order.
+
+        Complexity: O(n log n) before the first pair, to sort the keys.
+        """
         for key in sorted(self._rows.keys() | self.saved.keys()):
             row = self.get(key)
             if row is not None:
@@ -78,13 +82,13 @@ class Table(dict[str, ValueT], Generic[ValueT]):
         self._frozen: list[Frozen[ValueT]] = []
 
     def assign(self, key: str, value: ValueT) -> None:
-        """Write a row."""
+        """Set `key` to `value`, preserving the old value for any open views."""
         if self._frozen:
             self._save(key)
         self[key] = value
 
     def discard(self, key: str) -> ValueT | None:
-        """Remove a row if it exists, and return it."""
+        """Remove `key` and return its value, or return None if `key` is absent."""
         if self._frozen:
             self._save(key)
         return self.pop(key, None)

@@ -1,12 +1,13 @@
-"""The tree: the record of every key, in order, with its history.
+"""The store's key space: the current record of every key, in key order, and the change history.
 
 This module holds the records by key, the order of live keys, and tombstones for the deletions in
-the history. Every change to a key is appended to the history and updates the index of the key's
-directories. The tree contains no command logic, and is independent of sessions, quotas and
-permissions.
+the history. Every change to a key is appended to the history and becomes the last change of every
+directory that contains the key. The tree contains no command logic, and is independent of sessions,
+quotas and permissions.
 
-A dict serves point reads, and a separate sorted list holds the live keys. This structure was the
-fastest of those measured, because only creations and deletions update the sorted list.
+A dict serves point reads, and a separate sorted list holds the live keys. This combination was the
+fastest of the benchmarked data structures, because only creations and deletions update the sorted
+list.
 """
 
 from __future__ import annotations
@@ -32,17 +33,17 @@ class Records(dict[str, Record]):
 
 
 class Tree:
-    """Records by key, and the bookkeeping that every change to a key needs.
+    """The records of all keys, with the sorted key list, tombstones and change history.
 
     Attributes:
         records: The record of each live key.
         keys: The live keys in order.
-        tombstones: For each deleted key, the sequence number of its deletion, if the history may
-            still contain that deletion.
+        tombstones: For each deleted key, the position of its deletion in the history (a sequence
+            number), if the history may still contain that deletion.
         deleted_keys: The keys of `tombstones`, in order.
-        history: All changes above the floor.
+        history: All changes after the oldest readable revision (`history.floor`).
         directories: The revision of the last change below each directory.
-        revision: The index of the last change, 0 if there was none.
+        revision: The revision of the last change to any key, or 0 if no key has changed yet.
     """
 
     def __init__(self, history: History, directories: Directories) -> None:
@@ -65,7 +66,10 @@ class Tree:
         lock_and_ttl: LockAndTtl | None,
         cause: int,
     ) -> Record:
-        """Replace a key's contents. Complexity: O(depth)."""
+        """Replace the record `old` at revision `index`, and return the new record.
+
+        Complexity: O(number of directory levels in the key).
+        """
         history = self.history
         sequence = history.sequence
         history.sequence = sequence + 1
@@ -93,7 +97,7 @@ class Tree:
         lock_and_ttl: LockAndTtl | None,
         cause: int,
     ) -> Record:
-        """Add a key that is absent. Complexity: O(log n)."""
+        """Create a new key at revision `index`, and return its record. Complexity: O(log n)."""
         history = self.history
         sequence = history.sequence
         history.sequence = sequence + 1
@@ -133,7 +137,7 @@ class Tree:
     def commit(
         self, index: int, key: str, new: Record | None, old: Record | None, cause: int
     ) -> None:
-        """Record a transaction's net change to a key in the history and the directory index.
+        """Record a transaction's net change to a key in the history and the directory revisions.
 
         The caller must already have added the key to `self.keys` or removed the key from
         `self.keys`, if the change creates or deletes the key.
@@ -170,7 +174,7 @@ class Tree:
         self.commit(revision, key, new, old, cause)
 
     def free_changes(self) -> list[Change]:
-        """Free a batch of changes that are no longer needed, and return them.
+        """Free up to `FREED_MAX` compacted changes that no open view needs, and return them.
 
         Complexity: O(FREED_MAX log n).
         """
@@ -198,23 +202,29 @@ class Tree:
     # --- queries
 
     def weigh(self, prefix: str) -> tuple[int, int]:
-        """Return the number of keys and bytes under a prefix. Complexity: O(keys under it)."""
+        """Return the number of keys under a prefix, and the total bytes of those keys and values.
+
+        Complexity: O(keys under the prefix).
+        """
         records = self.records
         keys = self.keys.between(prefix, prefix_end(prefix))
         return len(keys), sum(key_size(key) + len(records[key][VALUE]) for key in keys)
 
     def past(self, key: str, revision: int) -> Record | None:
-        """Return the record of a key at a revision. Complexity: O(later changes to the key)."""
+        """Return the record that a key had at `revision`, or None if the key was absent.
+
+        Complexity: O(changes to the key since `revision`).
+        """
         record = self.records.get(key)
         link = self.tombstones.get(key, NO_LINK) if record is None else NO_LINK
         return self.history.past(record, link, revision)
 
     def index_of(self, key: str) -> int:
-        """Return the index of the last change of a key, according to the retained history.
+        """Return the revision at which a key was last written or deleted.
 
-        If the key is absent and the history above the floor has no deletion of the key, the result
-        is an estimate. The estimate is the floor or the index of the key's directory, whichever is
-        lower.
+        If the key is absent and the uncompacted history contains no deletion of the key, the result
+        is an estimate. The estimate is the lower of the oldest readable revision (`history.floor`)
+        and the revision of the last change in the key's directory.
         """
         record = self.records.get(key)
         if record is not None:
@@ -225,13 +235,14 @@ class Tree:
         return min(self.history.floor, self.index_below(self.directories.indexed(key)))
 
     def index_below(self, name: str) -> int:
-        """Return the index of the last change below the indexed directory `name`.
+        """Return the revision of the last change to any key below the directory `name`.
 
-        The name "" selects the whole tree.
+        `name` must be a directory that `directories` tracks, or "" for the whole tree.
 
-        For an empty directory whose history was compacted, the index is the lower of the floor and
-        the index of the parent directory. The index never decreases. While the directory has keys,
-        only changes below the directory raise its index.
+        For an empty directory whose history was compacted, the result is the lower of the oldest
+        readable revision (`history.floor`) and the result for the parent directory. The result for
+        a directory never decreases. While the directory has keys, only changes below the directory
+        increase the result.
         """
         floor = self.history.floor
         index = self.directories.index(name)
@@ -248,11 +259,11 @@ class Tree:
         return min(self.revision if hidden else self.visible_revision(), bound)
 
     def visible_revision(self) -> int:
-        """Return the index of the last change of a key that is not hidden.
+        """Return the revision of the last change, ignoring hidden keys (which begin with NUL).
 
-        If the history above the floor has only changes to hidden keys, the result is the floor. If
-        the history is empty, the result is the index of the last change of any key. Complexity:
-        O(later changes to hidden keys).
+        If the uncompacted history contains only changes to hidden keys, the result is the oldest
+        readable revision (`history.floor`). If the history is empty, the result is the revision of
+        the last change of any key. Complexity: O(later changes to hidden keys).
         """
         history = self.history
         for sequence in range(history.sequence - 1, history.floor_sequence - 1, -1):
@@ -262,12 +273,12 @@ class Tree:
         return history.floor if len(history) else self.revision
 
     def index_between(self, low: str, high: str | None, directory: str) -> int:
-        """Return the index of the last change in a range, according to the retained history.
+        """Return the revision of the last change in a key range, based on the retained history.
 
         Args:
             low: The first key of the range.
             high: The exclusive end of the range, or None for no upper bound.
-            directory: An indexed directory that holds the whole range.
+            directory: A directory that contains the whole range and that `directories` tracks.
 
         Complexity: O(keys in the range).
         """
@@ -281,7 +292,7 @@ class Tree:
         return index
 
     def past_between(self, low: str, high: str | None, revision: int) -> list[Record]:
-        """Return the records of a range at a revision, in order.
+        """Return the records that the keys in [`low`, `high`) had at `revision`, in key order.
 
         Complexity: O(keys in the range, including tombstones, and their changes since `revision`).
         """

@@ -1,4 +1,4 @@
-"""Testing tools: histories, a linearizability checker and a reference model of the store.
+"""Testing tools: operation histories, a linearizability checker and a reference store model.
 
 Record the clients' requests and responses with `Recorder`, or read them from a Jepsen log, and
 `check` them against a sequential model. A history is illegal if it is not linearizable. The report
@@ -8,12 +8,13 @@ renders a report as an HTML page.
 - If `Recorder.returned` is never called for an operation, the operation may take effect at any time
   after its call, or never.
 - The models are `Registers`, `Queues`, `Sets` and `Locks`, or your own `Model`. Each key is checked
-  separately, so specify the key in each request if the system has keys.
-- The check stops at the first violation, unless you pass `find_all=True`. The check also stops
-  after `steps` model steps, and the verdict is then undecided. A report is truthy only if the
-  history is linearizable, so `assert check(...)` works.
-- `check` raises `ValueError` if the history has no output to compare with the model, unless you
-  pass `allow_empty=True`.
+  separately, so set `key` in each request if the system has more than one register, queue, set or
+  lock.
+- The check stops at the first violation, unless you pass `find_all=True`. The check also stops,
+  with the verdict `UNDECIDED`, when it has called `Model.step` about `steps` times. A report is
+  truthy only if the history is linearizable, so `assert check(...)` works.
+- `check` raises `ValueError` if no operation in the history has a response that the model can
+  verify, unless you pass `allow_empty=True`.
 
 >>> recorder = Recorder()
 >>> write = recorder.called("alice", Write(1))

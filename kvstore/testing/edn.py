@@ -1,10 +1,10 @@
 r"""A parser for the subset of EDN (Clojure's data notation) that Jepsen histories use.
 
-This module handles only the syntax; `kvstore.testing.jepsen` interprets the fields. Values that a
-register can hold become Python values: nil, booleans, numbers, strings, keywords (as strings with
-their colon) and vectors of these (as tuples). Other values, such as exceptions and sets, only need
-to be well formed, and become `OTHER`. Tags are skipped, so `#jepsen.history.Op{...}` is read as a
-plain map.
+This module handles only the syntax; `kvstore.testing.jepsen` interprets the fields. The following
+EDN values are converted to Python values: nil, booleans, numbers, strings, keywords (as strings
+with their colon) and vectors of these (as tuples). Other values, such as exceptions and sets, only
+need to be well formed, and become `OTHER`. Tags are skipped, so `#jepsen.history.Op{...}` is read
+as a plain map.
 
 The existing EDN libraries for Python build persistent collections with a parser generator. Using
 one would add a dependency and be many times slower on a long history.
@@ -39,7 +39,7 @@ class Other(Enum):
 
 
 OTHER: Final = Other.OTHER
-"""A placeholder for values that a register cannot hold: maps, sets, symbols and characters."""
+"""The placeholder for unconverted EDN values: maps, sets, symbols and characters."""
 
 Value: TypeAlias = bool | int | float | str | tuple["Value", ...] | Literal[Other.OTHER] | None
 
@@ -79,7 +79,9 @@ class EdnError(ValueError):
 
 
 def read_maps(text: str) -> Iterator[tuple[int, dict[str, Value]]]:
-    """Yield each map with its offset. The maps may be at the top level or in one vector.
+    """Yield (character offset, fields) for each EDN map in `text`.
+
+    The maps may be at the top level or inside one enclosing vector.
 
     Fields whose name is not a string or a keyword are omitted.
 
@@ -181,7 +183,7 @@ def _items(text: str, opened: re.Match[str], depth: int) -> tuple[list[Value], i
 
 
 def _atom(word: str) -> Value:
-    """Return the value of a word or a number."""
+    """Convert an EDN nil, boolean, keyword or number to Python; return `OTHER` for other tokens."""
     if word in _WORDS:
         return _WORDS[word]
     if word.startswith(":") and len(word) > 1:

@@ -1,7 +1,8 @@
 """Histories: the requests of clients and the system's responses, with their times.
 
-This module defines `Operation` and `Recorder`. A history is only an observation, independent of any
-model. Times may come from any clock, because only their order matters.
+This module defines `Operation` and `Recorder`. A history records only what the clients observed, so
+it does not depend on the model that it is checked against. Times may come from any clock, because
+only their order matters.
 
 Source: Herlihy and Wing, "Linearizability: a correctness condition for concurrent objects"
 (1990), section 2: an operation is an interval from its call to its return.
@@ -82,10 +83,10 @@ class _Call:
 class Recorder:
     """Records a history as it happens, in the order in which its methods are called.
 
-    The recorder does not read a clock. Each timestamp is the number of calls and returns recorded
-    before it. Such timestamps are sufficient, because the checker needs only the order of events.
-    You can read `operations` at any time. A call that has not yet returned has the output
-    `UNKNOWN`.
+    The recorder does not read a clock. The timestamp of a call or return is the number of calls and
+    returns that were recorded earlier. Such timestamps are sufficient, because the checker needs
+    only the order of events. You can read `operations` at any time. A call that has not yet
+    returned has the output `UNKNOWN`.
 
     >>> recorder = Recorder()
     >>> first = recorder.called("alice", "increment")
@@ -100,12 +101,12 @@ class Recorder:
         self._time = 0
 
     def called(self, client: Hashable, request: object) -> int:
-        """Record that a client sends a request now; return the number of the operation."""
+        """Record that a client sends a request; return the operation ID to pass to `returned`."""
         self._calls.append(_Call(client, request, self._tick()))
         return len(self._calls) - 1
 
     def returned(self, operation: int, output: object = UNKNOWN) -> None:
-        """Record that an operation returns now.
+        """Record the response to an operation; `operation` is the ID that `called` returned.
 
         If the outcome of an operation is unknown, as after a timeout, do not call this method.
 

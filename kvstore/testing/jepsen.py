@@ -3,13 +3,14 @@ r"""Reads register histories from the files of Jepsen, Maelstrom and Porcupine.
 This module interprets a history; `kvstore.testing.edn` parses its syntax. Three formats are
 supported, and the format is detected from the start of the input:
 
-- `history.edn` of Jepsen and Maelstrom: one map for each step, either at the top level or in a
-  vector.
+- `history.edn` of Jepsen and Maelstrom: one map for each step (the invocation or completion of an
+  operation), either at the top level or in a vector.
 
       {:type :invoke, :f :write, :value 3, :process 4, :time 1000, :index 0}
 
 - `history.txt` and `jepsen.log` of old and new Jepsen versions: lines such as these, with any text
-  before the process number. Lines of other loggers and of the nemesis are skipped.
+  before the process number. Lines from other loggers and from the nemesis (Jepsen's fault injector)
+  are skipped.
 
       INFO  jepsen.util - 4  :invoke  :write  3
       2024-05-02 10:11:12,123{GMT}  INFO  [jepsen worker 4] jepsen.util: 4  :ok  :write  3
@@ -20,10 +21,10 @@ supported, and the format is detected from the start of the input:
 `:ok` means that the operation took effect, and `:fail` means that it did not. `:info` means that
 the operation may take effect at any time or never, so it is recorded as an operation that never
 returned. Failed operations are omitted from the history, with one exception. If the `:fail` step of
-a compare-and-set only repeats the arguments, such as `[3 0]`, the operation is recorded as a failed
-comparison. A failed comparison shows that the register did not hold the expected value. A
-compare-and-set that fails with a reason, such as a trailing `:timed-out` or an `:error`, is
-omitted.
+a compare-and-set contains the operation's arguments, such as `[3 0]`, and no error, the operation
+is recorded as a failed comparison. A failed comparison shows that the register did not hold the
+expected value. A compare-and-set that fails with a reason, such as a trailing `:timed-out` or an
+`:error`, is omitted.
 
 In a history with several keys (jepsen.independent), each value is written as `[key value]`, for
 example `[7 3]`, `[7 nil]` or `[7 [3 0]]`.
@@ -109,9 +110,9 @@ def read_jepsen_log(log: str | bytes | Iterable[str | bytes]) -> tuple[Operation
         log: The log as a string, as bytes, or as an iterable of lines (such as an open file).
 
     Raises:
-        LogError: The log has no operations or is too large, or a step is malformed or contradicts
-            earlier steps. For example, a process invokes an operation while one is pending, or
-            completes an operation that it did not invoke.
+        LogError: The log has no operations or is too large, or an invocation or completion is
+            malformed or contradicts the earlier part of the log. For example, a process invokes an
+            operation while one is pending, or completes an operation that it did not invoke.
     """
     text = _text(log)
     reader = _Reader()
@@ -163,12 +164,12 @@ def _decoded(data: bytes) -> str:
 
 
 def _line(text: str, place: int) -> int:
-    """Return the line number of an offset."""
+    """Return the number, counted from 1, of the line that contains the character offset `place`."""
     return len(_LINE_END.findall(text, 0, place)) + 1
 
 
 def _nothing(text: str) -> str:
-    """Return the error message for a log that contains no steps."""
+    """Return the error message for a log that contains no invocations or completions."""
     if not text.strip():
         return "the history is empty"
     if text.startswith("JEPSEN"):
@@ -206,7 +207,7 @@ class _Step:
 
 
 def _steps_of_lines(text: str) -> Iterator[_Step]:
-    """Yield the steps of a log that has one step per line."""
+    """Yield the invocations and completions of a text log, which has at most one per line."""
     unread = 0
     is_bare = False
     for number, line in enumerate(_LINE_END.split(text), 1):
@@ -230,7 +231,7 @@ def _steps_of_lines(text: str) -> Iterator[_Step]:
 
 
 def _steps_of_maps(text: str) -> Iterator[_Step]:
-    """Yield the steps of a history of maps."""
+    """Yield the invocations and completions of an EDN history, which has one map for each."""
     line, seen = 1, 0
     for time, (place, fields) in enumerate(read_maps(text), 1):
         line, seen = line + len(_LINE_END.findall(text, seen, place)), place
@@ -258,7 +259,7 @@ def _written(value: Value) -> str:
 
 @attrs.define
 class _Call:
-    """An operation of the history, filled in by the step that completes it."""
+    """An invoked operation. `returned` and `output` are set when its completion is parsed."""
 
     process: int
     f: str
@@ -279,7 +280,7 @@ class _Reader:
         self._open: dict[int, _Call] = {}
 
     def add(self, step: _Step) -> None:
-        """Add one step to the history."""
+        """Add an invocation to the history, or apply a completion to the process's pending call."""
         self.steps += 1
         process = step.process
         if step.f not in _KINDS:
@@ -310,7 +311,10 @@ class _Reader:
 
 
 def _complete(call: _Call, step: _Step) -> None:
-    """Record that a call took effect. The step's value is parsed only if the call is a read."""
+    """Handle an `:ok` completion by setting the call's return time and output.
+
+    The completion's value is parsed only if the call is a read.
+    """
     call.returned = step.time
     match call.request:
         case Read(key):
@@ -338,14 +342,17 @@ def _fail(call: _Call, step: _Step) -> None:
 
 
 def _request(step: _Step) -> tuple[_Request, Hashable]:
-    """Return a step's request, and its value if the request is a read (otherwise None)."""
+    """Parse an invocation or completion into (request, value read), or raise `LogError`.
+
+    The value read is None unless the request is a `Read`.
+    """
     if (parsed := _parse(step)) is None:
         raise LogError(step.line, f"invalid value for :{step.f}: {step.text[:40]!r}")
     return parsed
 
 
 def _parse(step: _Step) -> tuple[_Request, Hashable] | None:
-    """Parse a step like `_request`, but return None instead of raising for a malformed value."""
+    """Parse an invocation or completion into (request, value read); return None if malformed."""
     kind = _KINDS[step.f]
     key, value = _key_and_value(step, kind)
     if not _is_plain(key):
@@ -362,7 +369,7 @@ def _parse(step: _Step) -> tuple[_Request, Hashable] | None:
 
 
 def _key_and_value(step: _Step, kind: type[_Request]) -> tuple[Any, Any]:
-    """Return the key of a step (None for a single register) and its value."""
+    """Return (register key, value) of a step; the key is None if the history has one register."""
     value: Any = step.values[0] if step.values else OTHER
     if step.key is not None:
         return step.key[0], value

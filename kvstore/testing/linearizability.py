@@ -1,9 +1,9 @@
 """A checker that decides whether a history is linearizable.
 
 `check` splits the history into parts, one for each `Model.key`, and searches each part separately
-(see `kvstore.testing.search`). The parts share one step budget fairly, so a part that is expensive
-to search cannot hide a violation in another part. The checker has no clock: pass `expired` to set a
-time limit.
+(see `kvstore.testing.search`). The parts take turns using one shared budget of `Model.step` calls,
+so a part that is expensive to search cannot hide a violation in another part. The checker has no
+clock: pass `expired` to set a time limit.
 
 >>> from kvstore.testing.histories import Operation
 >>> from kvstore.testing.models import Read, Registers, Write
@@ -40,7 +40,7 @@ from kvstore.testing.windows import shortest_window
 __all__ = ["STEPS_MAX", "Part", "Report", "Verdict", "check"]
 
 STEPS_MAX: Final = 2_000_000
-"""The default maximum number of model steps per check.
+"""The default maximum number of `Model.step` calls in one linearizability check.
 
 A check that reaches this limit takes seconds and uses up to about 500 MB of memory.
 """
@@ -64,20 +64,22 @@ def check(
 ) -> Report:
     """Check that a history is linearizable with respect to a model, and return a `Report`.
 
-    Unless `find_all` is true, the check stops at the first violation. Keys that are not decided
-    when the check stops are reported as undecided.
+    Unless `find_all` is true, the check stops at the first violation. Each key is checked
+    separately, and a key whose search is unfinished when the check stops gets the verdict
+    `UNDECIDED`.
 
     Args:
         model: The sequential specification of the system.
         history: The operations, in any order.
-        steps: The maximum number of model steps, > 0. The same history with the same limit always
-            produces the same report.
+        steps: The maximum number of calls to `Model.step`, at least 1. The same history with the
+            same limit always produces the same report.
         expired: A callback that is called regularly and stops the check by returning True. To limit
             the time, pass `lambda: time.monotonic() > deadline`.
-        find_all: Whether to continue after a violation, until every key is decided or the step
-            budget is exhausted.
+        find_all: Whether to continue after a violation, until every key has a verdict or the
+            `steps` limit is reached.
         allow_empty: Whether to accept a history that has no output to compare with the model, such
-            as an empty history. Such a history is legal regardless of the system's behaviour.
+            as an empty history. Such a history is linearizable regardless of the system's
+            behaviour.
 
     Raises:
         ValueError: `steps` is not positive; the history has no output to compare and
@@ -128,10 +130,11 @@ def _require_output(model: Model[Any, Any, Any], history: list[Operation]) -> No
 def _run_fairly(
     searches: list[Search], steps: int, expired: Callable[[], bool], *, find_all: bool
 ) -> None:
-    """Run the searches in turn until all finish, one finds a violation, or the steps run out.
+    """Run the searches round-robin until all finish, `steps` is used up or `expired()` is true.
 
-    Every search gets its first turn even if an earlier search has found a violation. The first
-    turns are cheap, and decide the parts that need few steps.
+    Unless `find_all` is true, a violation also stops the searches. The first round is completed
+    even after a violation, because that round is cheap and finishes the searches that need few
+    steps.
     """
     turn = _ROUND_STEPS
     left = [search for search in searches if search.legal is None]

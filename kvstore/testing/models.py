@@ -1,7 +1,8 @@
 """Sequential models, which specify how a system behaves when operations run one at a time.
 
 This module defines the base class `Model` and the common models with their inputs: registers (one
-key or many), locks, queues and sets. It is independent of the search.
+key or many), locks, queues and sets. The module does not depend on the algorithm that searches for
+a linearization.
 
 Source: the models of Knossos (knossos/model.clj: register, cas-register, mutex, fifo-queue, set)
 and of Porcupine's tests (register, key-value with append).
@@ -58,7 +59,8 @@ class Model(Generic[StateT, InputT, OutputT]):
     ) -> tuple[bool, StateT]:
         """Return whether `request` may return `output` in `state`, and the resulting state.
 
-        `UNKNOWN` matches any output. The resulting state is ignored if the output is not legal.
+        If `output` is `UNKNOWN`, the response was not observed, and any response is accepted. The
+        resulting state is ignored if the output is not legal.
         """
         raise NotImplementedError
 
@@ -79,12 +81,13 @@ class Model(Generic[StateT, InputT, OutputT]):
         """Return whether `request`, when it returns `output`, never changes the model's state.
 
         Such an operation is called pure. Reads and rejected requests are examples. Returning True
-        for pure operations makes the search much shorter. Returning False is always safe.
+        for pure operations makes the linearizability check much faster. Returning False is always
+        safe.
         """
         return False
 
     def checks_output(self, request: InputT) -> bool:  # noqa: ARG002 - true of any request
-        """Return whether `step` compares the output of this request with the state."""
+        """Return whether `step` verifies the output of `request`, rather than ignoring it."""
         return True
 
     def validate(self, history: Sequence[Operation]) -> None:
@@ -113,7 +116,7 @@ class Read:
 
 @attrs.frozen
 class Write:
-    """A write to a register. Its output is not checked. Writing None deletes the value."""
+    """A write to a register. Its output is not checked. Writing None represents a deletion."""
 
     value: Hashable
     key: Hashable = None
@@ -121,7 +124,7 @@ class Write:
 
 @attrs.frozen
 class CompareAndSet:
-    """A compare-and-set. It writes `new` if the value is `old`, and returns whether it wrote."""
+    """A request that writes `new` if the register holds `old`, and returns whether it wrote."""
 
     old: Hashable
     new: Hashable
@@ -274,7 +277,7 @@ class Locks(Model[Hashable, LockInput, bool]):
         return request.key
 
     def validate(self, history: Sequence[Operation]) -> None:
-        """Reject requests without an owner, and histories with owner and key swapped."""
+        """Raise ValueError if a request's owner is None, or if owners and keys seem swapped."""
         requests: list[tuple[Hashable, Any]] = [(each.client, each.input) for each in history]
         if any(request.owner is None for _, request in requests):
             raise ValueError(
@@ -319,7 +322,7 @@ class Locks(Model[Hashable, LockInput, bool]):
 
 @attrs.frozen
 class Enqueue:
-    """Appends a value to the queue; the output is not checked."""
+    """A request that appends `value` to the queue. The model ignores the request's output."""
 
     value: Hashable
     key: Hashable = None
@@ -327,7 +330,7 @@ class Enqueue:
 
 @attrs.frozen
 class Dequeue:
-    """Removes and returns the value at the head; None if the queue is empty."""
+    """A request that removes and returns the queue's oldest value (None if the queue is empty)."""
 
     key: Hashable = None
 
@@ -395,7 +398,7 @@ class Add:
 
 @attrs.frozen
 class Remove:
-    """Removes an element; returns whether it was present."""
+    """A request that removes `element` from the set, and returns whether it was present."""
 
     element: Hashable
     key: Hashable = None
@@ -411,7 +414,7 @@ class Contains:
 
 @attrs.frozen
 class Members:
-    """Returns all elements, as a frozenset."""
+    """A request that returns all elements of the set, as a frozenset."""
 
     key: Hashable = None
 
@@ -471,7 +474,7 @@ class Sets(Model[frozenset[Hashable], SetInput, Any]):
                 assert_never(request)
 
     def describe_state(self, state: frozenset[Hashable]) -> str:
-        """Return the elements, sorted by their `repr`."""
+        """Format the set as a string such as `{1, 2}`, with the elements sorted by their `repr`."""
         return "{" + ", ".join(sorted(map(repr, state))) + "}"
 
 

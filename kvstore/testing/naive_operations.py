@@ -1,4 +1,4 @@
-"""The naive model's writes: one function for each operation that may change a key."""
+"""The write operations of `NaiveStore`: one function for each command that may change a key."""
 
 from __future__ import annotations
 
@@ -124,7 +124,7 @@ def delete_range(run: Run, command: DeleteRange) -> DeleteOk:
 
 
 def _forget_sequences(run: Run, bounds: Bounds) -> None:
-    """Remove the sequence counters of directories that are entirely within `bounds`."""
+    """Remove the sequential-key counters of the directories entirely within the range `bounds`."""
     low, high = bounds
     for directory in list(run.state.sequences):
         beyond = prefix_end(directory)

@@ -1,6 +1,6 @@
-"""Reads of the naive model: selections, filters, sorting and limits over a dict.
+"""The read operations of `NaiveStore`, which select, filter, sort and limit entries of a dict.
 
-There is one function for each read operation, and one for comparisons.
+There is one function for each read operation, and one for the `Check` operation of transactions.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _SORT_KEYS: Final[dict[str, Callable[[Entry], Any]]] = {
 
 
 def bounds_of(command: Any) -> Bounds:
-    """Return the first key and the exclusive end of a command's selection."""
+    """Return (inclusive start, exclusive end or None) of the key range that a command selects."""
     if command.prefix is not None:
         return command.prefix, prefix_end(command.prefix)
     return command.start, command.end
@@ -71,7 +71,7 @@ def _is_behind(command: Range, key: str) -> bool:
 
 
 def _passes(command: Range, entry: Entry) -> bool:
-    """Return whether an entry passes the filters of a range."""
+    """Return whether an entry passes the revision filters of a `Range` command."""
     return (
         (command.min_mod_revision is None or entry.mod_revision >= command.min_mod_revision)
         and (command.max_mod_revision is None or entry.mod_revision <= command.max_mod_revision)
@@ -87,7 +87,10 @@ def _passes(command: Range, entry: Entry) -> bool:
 
 
 def folded(command: Keys, keys: Sequence[str]) -> tuple[list[str], str | None]:
-    """Group sorted keys into names as `Keys` does; return the names and the result's `next`."""
+    """Truncate sorted keys after the first separator that follows the `Keys` command's prefix.
+
+    Return the distinct truncated keys, and the cursor for the next page (None on the last page).
+    """
     names: list[str] = []
     for key in keys:
         head, separator, _ = key[len(command.prefix) :].partition(command.separator or "\0")
@@ -104,7 +107,7 @@ def folded(command: Keys, keys: Sequence[str]) -> tuple[list[str], str | None]:
 def failing(command: Check, entries: Entries) -> tuple[str, Entry | None] | None:
     """Return the first key that fails a check and its entry, or None if all keys pass.
 
-    If the selection is empty and the check fails, the returned key is the start of the selection.
+    If the check fails on a range that contains no keys, the result is (start of the range, None).
     """
     if command.key is not None:
         entry = entries.get(command.key)
@@ -170,7 +173,7 @@ def _revision_read(run: Run, revision: int | None) -> int:
 
 
 def allow_check(run: Run, command: Check) -> None:
-    """Refuse a check of keys that the actor may not read."""
+    """Raise `Refused` unless the command's token may read every key that the `Check` selects."""
     if command.key is not None:
         run.allow("check", command.key)
     else:
@@ -221,7 +224,10 @@ def read_range(run: Run, command: Range) -> RangeOk:
 
 
 def _readable(run: Run, bounds: Bounds, revision: int | None) -> tuple[list[Entry], bool]:
-    """Return the readable entries within bounds, and the value of the `filtered` flag."""
+    """Return the entries within `bounds` that the command's token may read, and a `filtered` flag.
+
+    The flag is true if access control omitted an entry and the token is not the anonymous token.
+    """
     if not run.is_known():
         run.allow("range", bounds[0])
     if run.state.config.list_needs_right:

@@ -15,10 +15,10 @@ from kvstore.testing.naive_state import Bounds, Past, State, changes_between, is
 
 
 class Refused(Exception):
-    """Carries a refusal up to `NaiveStore.apply`.
+    """Raised to reject a command. `NaiveStore.apply` returns `refusal` as the result.
 
     Attributes:
-        refusal: The refusal.
+        refusal: The command's result, which gives the reason for the rejection.
     """
 
     def __init__(self, refusal: Refusal) -> None:
@@ -27,18 +27,18 @@ class Refused(Exception):
 
 
 class Run:
-    """A command being executed.
+    """The execution context of one command in `NaiveStore`.
 
     Attributes:
         state: The copy of the state that the command works on.
         before: The entries at the start of the command, or at the last call of `end_revision`.
-        changes: The changes of the command's completed revisions.
-        applied: The index of the command.
+        changes: The command's changes to keys, up to the last call of `end_revision`.
+        applied: The log index of the command.
         newest: The newest revision that can be read.
         index: The revision that the next changes get. The value equals `applied` unless
             `Config.counted_from` is set.
         clock: Logical time in milliseconds.
-        now: The proposer's time, if it was given.
+        now: The command's timestamp in milliseconds on the proposer's clock, or None.
         past: The model's history of earlier states and changes.
         acl: The policies, roles and tokens. Unlike `state`, these tables are not copied, so a
             command changes them only after all its checks have passed.
@@ -93,25 +93,25 @@ class Run:
     # --- permissions and limits
 
     def may(self, operation: str, label: str) -> bool:
-        """Return whether the actor may perform an operation on a key."""
+        """Return whether the command's token permits `operation` on the key `label`."""
         return self.acl.explain(self._actor, operation, label, now=self.clock).allowed
 
     def allow(self, operation: str, label: str = "", *, end: str | None = None) -> None:
-        """Raise `Refused` if the actor lacks permission for an operation."""
+        """Raise `Refused` unless the command's token permits `operation` on the target `label`."""
         decision = self.acl.explain(self._actor, operation, label, end=end, now=self.clock)
         if not decision.allowed:
             raise Refused(Denied(operation, label, str(decision)))
 
     def is_known(self) -> bool:
-        """Return whether the actor's token is valid, or the actor needs no token."""
+        """Return whether the command has a valid ACL token or needs none."""
         return self.acl.authorizer(self._actor, self.clock) is not None
 
     def is_anonymous(self) -> bool:
-        """Return whether the actor is the anonymous token."""
+        """Return whether the command runs with the anonymous ACL token."""
         return self._actor is None or self._actor == ANONYMOUS
 
     def allow_range(self, operation: str, bounds: Bounds, level: Level) -> None:
-        """Raise `Refused` unless the actor has permission on every key of a range."""
+        """Raise `Refused` unless the command's token has `level` access to all keys in `bounds`."""
         authorizer = self.acl.authorizer(self._actor, self.clock)
         if authorizer is None:
             decision = self.acl.explain(self._actor, operation, bounds[0], now=self.clock)
@@ -126,19 +126,19 @@ class Run:
         return session in self.state.sessions and deadline > self.clock
 
     def check_text(self, field: str, text: str) -> None:
-        """Refuse a string that exceeds the size limit for new keys."""
+        """Raise `Refused` if `text` is longer than `Config.key_size_max` bytes in UTF-8."""
         limit = self.state.config.key_size_max
         if len(text.encode()) > limit:
             raise Refused(TooLarge(field, len(text.encode()), limit))
 
     def check_value(self, value: bytes) -> None:
-        """Refuse a value that is too long."""
+        """Raise `Refused` if `value` is longer than `Config.value_size_max` bytes."""
         limit = self.state.config.value_size_max
         if len(value) > limit:
             raise Refused(TooLarge("value", len(value), limit))
 
     def check_room(self, before: State) -> None:
-        """Refuse the command if a session exceeds its key limit or a subtree exceeds its quota."""
+        """Raise `Refused` if a session grew beyond its key limit or a prefix exceeds its quota."""
         limit = self.state.config.session_keys_max
         for session in sorted(self.state.sessions):
             had, has = len(before.keys_of(session)), len(self.state.keys_of(session))

@@ -1,7 +1,7 @@
 """The state of the naive model: plain dicts that are copied and scanned.
 
-This module holds the model's state and history, and the queries that scan them: the entries of a
-selection, the keys of a session and the size of a subtree.
+This module holds the model's state and history, and the queries that scan them: the entries in a
+key range, the keys of a session and the size of a subtree.
 """
 
 from __future__ import annotations
@@ -35,9 +35,11 @@ class State:
             even if they are unchanged.
         sessions: The sessions by ID.
         deadlines: The expiry time of each session that has a TTL, in milliseconds of logical time.
-        delays: The time at which the lock delay of each key ends.
+        delays: For each key with a lock delay, the logical time from which the key can be locked
+            again.
         sequences: The next sequence number of each directory that has a counter.
-        sequences_lost: The greatest counter of any deleted directory.
+        sequences_lost: The highest value that `sequences` held for any deleted directory. New
+            counters start from this value.
         quotas: The maximum number of keys and bytes, by prefix.
         offset: The offset in milliseconds that converts the proposer's time to logical time.
     """
@@ -86,11 +88,11 @@ class State:
 
 @attrs.define
 class Past:
-    """The model's history.
+    """The change history of a `NaiveStore`, which serves reads at past revisions.
 
     Attributes:
         floor: The oldest revision that can be read.
-        revision: The index of the last change.
+        revision: The revision of the last change to any key.
         states: A copy of all entries for each revision, paired with that revision, oldest first.
         changes: The revision of every recorded change, with one item for each changed key.
         deletions: The key and the revision of each deletion.
@@ -168,7 +170,7 @@ def is_same(old: Entry | None, new: Entry | None) -> bool:
 def changes_between(
     before: Entries, after: Entries, causes: dict[str, Cause], revision: int
 ) -> Iterable[Change]:
-    """Yield the change of each key, in the order in which the keys were first changed."""
+    """Yield a `Change` from `before` to `after` for each key in `causes`, in that dict's order."""
     for key, cause in causes.items():
         old, new = before.get(key), after.get(key)
         yield (

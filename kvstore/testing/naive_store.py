@@ -35,7 +35,7 @@ class NaiveStore:
     """A slow, simple reference implementation to compare with `Store`.
 
     Attributes:
-        applied_index: The index of the last command.
+        applied_index: The log index of the last applied command.
         clock: Logical time in milliseconds.
     """
 
@@ -54,7 +54,7 @@ class NaiveStore:
 
     @property
     def revision(self) -> int:
-        """The index of the last change."""
+        """The revision of the last change to any key."""
         return self._past.revision
 
     @property
@@ -106,7 +106,7 @@ class NaiveStore:
             index: The log index, which must be greater than the last applied index. None uses the
                 next index.
             now: The proposer's time in milliseconds, or None to leave logical time unchanged.
-            actor: The accessor ID of the command's token, or None.
+            actor: The accessor ID of the command's ACL token, or None for the anonymous token.
 
         Raises:
             StaleIndex: The index is not greater than the last applied index. The store is

@@ -1,6 +1,7 @@
-"""The naive model's transactions, which choose their branches and then run every operation.
+"""Transactions in `NaiveStore`, which evaluate all conditions before running any operation.
 
-This module handles nested operations, and therefore also holds the table of all operations.
+A transaction can contain any operation, so this module also defines `OPERATIONS`, which maps each
+operation type to its implementation.
 """
 
 from __future__ import annotations
@@ -56,7 +57,11 @@ def txn(run: Run, command: Txn) -> TxnOk:
 def _plan(
     run: Run, command: Txn, path: tuple[str | int, ...], errors: list[TxnError]
 ) -> dict[tuple[str | int, ...], bool]:
-    """Return a dict that maps each transaction's path to whether its `when` checks pass."""
+    """Evaluate the `when` checks of a transaction and of those nested in its chosen branch.
+
+    The result maps each transaction's `path` (its position in the outermost transaction) to whether
+    its checks pass.
+    """
     passes = True
     for place, check in enumerate(command.when):
         try:
@@ -79,7 +84,7 @@ def _branch(
     path: tuple[str | int, ...],
     errors: list[TxnError],
 ) -> TxnOk:
-    """Run the operations of the chosen branch, and collect their refusals."""
+    """Run the branch (`then` or `otherwise`) that `plan` selects; append failures to `errors`."""
     name, operations = _taken(command, plan[path])
     results: list[Result] = []
     for place, each in enumerate(operations):
@@ -101,7 +106,7 @@ def _taken(command: Txn, passes: bool) -> tuple[str, tuple[Operation, ...]]:
 
 
 def _check_shape(config: Config, command: Txn) -> None:
-    """Refuse a transaction with too many operations or levels, checking level by level."""
+    """Raise `Refused` if a transaction has too many operations or is nested too deeply."""
     got, level = 0, [command]
     for _ in range(config.depth_max):
         got += sum(len(each.when) + len(each.then) + len(each.otherwise) for each in level)

@@ -83,7 +83,7 @@ def session_open(run: Run, command: SessionOpen) -> SessionOk:
 
 
 def _renew(run: Run, session: Session) -> int | None:
-    """Restart a session's TTL, and return its deadline."""
+    """Restart a session's TTL; return the new deadline in logical time, or None without a TTL."""
     if session.ttl is None:
         return None
     deadline = run.clock + session.ttl * run.state.config.session_grace
@@ -128,7 +128,7 @@ def invalidate(run: Run, command: Invalidate) -> CloseOk:
 
 
 def _end(run: Run, session: Session) -> tuple[int, int]:
-    """End a session, and return the numbers of released and deleted keys."""
+    """End a session, and return (number of keys unlocked, number of keys deleted)."""
     state = run.state
     released = deleted = 0
     for key in state.keys_of(session.id):

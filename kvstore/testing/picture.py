@@ -3,16 +3,18 @@
 The page is self-contained (no scripts, fonts or external resources), and the same report always
 produces the same page. The page is ASCII, so it can be written in any encoding.
 
-The page has a timeline for each illegal or undecided part. A part consists of the operations on one
-key. A timeline has a row for each client and a column for each call or return, so order is
-preserved and idle time takes no space. A timeline shows:
+A part consists of the operations on one key. The page has a timeline for each part that is not
+linearizable (illegal) or whose check did not finish (undecided). A timeline has a row for each
+client and a column for each call or return, so order is preserved and idle time takes no space. A
+timeline shows:
 
-- the operations up to the point at which the search could not continue. The shortest illegal window
-  is shaded, and the operation that cannot be linearized is red;
+- the operations up to the point at which the search could not continue. The shortest time interval
+  that shows the violation is shaded, and the operation that cannot be linearized is red;
 - the longest partial linearizations, one at a time. A line connects the operations in the order in
   which they may have taken effect, and a list shows the state after each operation.
 
-Legal parts are counted but not drawn. If all parts are legal, the first part is drawn.
+Linearizable parts are only counted, except that the first part is drawn if all parts are
+linearizable.
 
 Source: Porcupine visualization.go, which draws the same chart with scripts.
 """
@@ -79,8 +81,8 @@ def picture(report: Report, model: Model[Any, Any, Any], *, title: str = "Linear
         title: The title of the page.
 
     Returns:
-        The page. At most twenty parts of at most 200 operations each are drawn. If parts or
-        operations are omitted, the page states how many are shown.
+        The page. It shows timelines for at most twenty keys, with at most 200 operations each. If
+        keys or operations are omitted, the page states how many are shown.
     """
     parts = [part for part in report.parts if part.verdict is not Verdict.LEGAL]
     parts.sort(key=lambda part: part.verdict is Verdict.UNDECIDED)
@@ -104,7 +106,7 @@ def _escape(text: str) -> str:
 
 
 def _summary(report: Report, shown: int) -> str:
-    """Return an HTML paragraph with the verdict and the numbers of operations and parts."""
+    """Return an HTML paragraph with the verdict and the numbers of operations and keys."""
     count = sum(len(part.operations) for part in report.parts)
     verdicts = ", ".join(
         f"{number} {verdict.value}"
@@ -122,10 +124,10 @@ def _summary(report: Report, shown: int) -> str:
 
 
 class _Chart:
-    """The chart of one part, with its rows, columns and operations.
+    """The timeline chart of the operations on one key.
 
     Attributes:
-        part: The part.
+        part: The key's operations and their verdict.
         rules: The CSS rules that display the linearization that the viewer selects.
     """
 
@@ -149,7 +151,7 @@ class _Chart:
         self._height = len(self._names) * _ROW_HEIGHT + _GAP
 
     def section(self) -> str:
-        """Return the part's HTML: heading, explanation, order selector, chart and steps."""
+        """Return one key's HTML: heading, explanation, linearization selector, chart and steps."""
         part, choices, steps = self.part, [], []
         for number, (name, order) in enumerate(zip(self._orders, part.linearizations, strict=True)):
             text = f"order {number + 1}: {counted(len(order), 'operation')}"
@@ -240,7 +242,7 @@ class _Chart:
         return len(self._labels[number]) * _CHARACTER_WIDTH + 2 * _GAP
 
     def _assign_rows(self) -> list[int]:
-        """Return the row of each operation, and name the rows.
+        """Return the chart row of each operation, and label each row with its client's name.
 
         A client has one row, or several if its operations overlap.
         """
@@ -262,7 +264,7 @@ class _Chart:
     # --- drawing
 
     def _svg(self) -> str:
-        """Return the timeline."""
+        """Return the timeline chart as an SVG element."""
         lines = [f'<svg width="{self._width}" height="{self._height}">', *self._window()]
         for row, name in enumerate(self._names):
             lines.append(f'<text x="4" y="{_middle(row) + 4}">{_escape(name)}</text>')
@@ -274,7 +276,7 @@ class _Chart:
         return "\n".join([*lines, "</svg>"])
 
     def _window(self) -> Iterator[str]:
-        """Yield the shaded rectangle for the visible part of the illegal window."""
+        """Yield the SVG rectangle that shades the time interval of the violation, if any."""
         window = self.part.window
         if window is None:
             return
@@ -316,7 +318,7 @@ class _Chart:
         return " open" if operation.returned is None else ""
 
     def _order(self, order: Sequence[int]) -> str:
-        """Return a line through the operations in the order in which they took effect."""
+        """Return an SVG line that connects the operations in the linearization order `order`."""
         points = []
         x = 0
         for step, place in enumerate(order, 1):

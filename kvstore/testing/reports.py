@@ -1,7 +1,7 @@
-"""The result of a check, as values and as readable text.
+"""The result of a linearizability check, as data classes and as readable text.
 
-`str(report)` names the operation that cannot be linearized and the operations around it.
-`kvstore.testing.picture` shows the same information as HTML.
+`str(report)` names the operation that cannot be linearized and the other operations that are needed
+to show the violation. `kvstore.testing.picture` shows the same information as HTML.
 """
 
 from __future__ import annotations
@@ -40,20 +40,24 @@ class Verdict(Enum):
 
 @attrs.frozen
 class Part:
-    """The verdict for the operations on one key. A `Part` is truthy only if it is legal.
+    """The verdict for the operations on one key.
+
+    A `Part` is truthy only if the key's operations are linearizable.
 
     Attributes:
         key: The key, as `Model.key` returned it.
-        verdict: The verdict on this part alone.
+        verdict: Whether the operations on this key are linearizable, regardless of other keys.
         operations: The operations on the key, in call order.
         linearizations: For a legal part, one order in which the operations may have taken effect.
             Operations that never returned may be missing from that order. For an illegal or
-            undecided part, up to five of the longest partial orders that the search found. A
-            partial order may be empty. Each order is a sequence of indexes into `operations`.
+            undecided part, up to five of the longest incomplete linearizations that the search
+            found. An incomplete linearization may be empty. Each order is a sequence of indexes
+            into `operations`.
         stuck: For an illegal or undecided part, the operation that the search could not linearize.
             Of the operations that are in none of the `linearizations`, this operation returned
             first.
-        window: For an illegal part, the shortest window of the history that shows the violation.
+        window: For an illegal part, the shortest time interval of the history that shows the
+            violation; otherwise None.
     """
 
     key: Hashable
@@ -72,8 +76,8 @@ class Report:
     """The verdict for a history. A `Report` is truthy only if the history is linearizable.
 
     Attributes:
-        verdict: ILLEGAL if any part is illegal. Otherwise, UNDECIDED if any part is undecided, and
-            LEGAL if all parts are legal.
+        verdict: ILLEGAL if the operations on any key are not linearizable. Otherwise, UNDECIDED if
+            the search for any key is unfinished, and LEGAL if all searches succeeded.
         parts: The verdict for each key, in the order of each key's first call.
         steps: The number of calls to `Model.step` that the check made, excluding the calls made to
             find each `Part.window`.
@@ -88,7 +92,7 @@ class Report:
 
     @property
     def illegal(self) -> tuple[Part, ...]:
-        """The parts that are illegal."""
+        """The results for the keys whose operations are not linearizable."""
         return tuple(part for part in self.parts if part.verdict is Verdict.ILLEGAL)
 
     def __bool__(self) -> bool:
@@ -107,7 +111,7 @@ class Report:
         )
 
     def _undecided(self) -> str:
-        """Return the number of undecided parts, formatted as a phrase."""
+        """Return the number of keys whose search is unfinished, as a phrase such as "2 keys"."""
         return counted(sum(part.verdict is Verdict.UNDECIDED for part in self.parts), "key")
 
     def _violations(self) -> list[str]:
@@ -121,7 +125,7 @@ class Report:
         return lines
 
     def _violation(self, part: Part) -> list[str]:
-        """Return lines that describe the violation in one part."""
+        """Return lines that describe the linearizability violation on one key."""
         window, stuck = part.window, part.stuck
         assert window is not None
         assert stuck is not None
@@ -156,6 +160,6 @@ def counted(count: int, noun: str) -> str:
 
 
 def possible_states(model: Model[Any, Any, Any], states: Sequence[Hashable]) -> str:
-    """Return states as text, such as `1 or 4`."""
+    """Format a model's possible states as alternatives, such as `1 or 4`."""
     text = " or ".join(short(model.describe_state(each)) for each in states[:STATES_TOLD_MAX])
     return text + (" or others" if len(states) > STATES_TOLD_MAX else "")

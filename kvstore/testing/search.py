@@ -1,9 +1,9 @@
-"""Wing and Gong's search for a linearization of one part, with Lowe's memoization.
+"""Wing and Gong's search for a linearization of one key's operations, with Lowe's memoization.
 
 `Search` tries operations one after another, each at a point between its call and its return, until
 all returned operations are linearized or no option is left. The search can pause after any number
-of steps, so that many parts can share one budget. A `Search` handles one part (the operations on
-one key), and is independent of keys and reports.
+of steps, so that the searches for many keys can share one step limit. A step is one call to
+`Model.step`. A `Search` handles one part of a history: the operations on one key.
 
 A configuration (the operations linearized so far, and the resulting state) is represented as
 follows:
@@ -20,7 +20,7 @@ The search skips the following choices, because they cannot lead to a new result
   the state);
 - an operation that never returned, if an earlier operation with an equal input also never returned
   and is not yet linearized;
-- all alternatives to a pure operation (`Model.is_pure`) that is legal in the current state. A pure
+- all other operations, if a pure operation (`Model.is_pure`) is legal in the current state. A pure
   operation changes no state, so linearizing it first cannot make other operations illegal.
 
 Source: Wing and Gong, "Testing and verifying concurrent objects" (1993); Lowe, "Testing for
@@ -49,7 +49,7 @@ _Choice: TypeAlias = tuple[int, _Configuration]
 
 
 class Timeline:
-    """The order of calls and returns in one part, and the candidate operations at each return.
+    """The order of the calls and returns on one key, and the operations in flight at each return.
 
     Attributes:
         operations: The operations that returned, in return order, followed by the other operations
@@ -65,8 +65,8 @@ class Timeline:
         pending: For each operation that returned, the number of operations that were called before
             its return and never returned.
         twins: For each operation that never returned, the previous operation that has an equal
-            input and never returned, or -1 if there is none. The positions and values in this list
-            count only the operations that never returned.
+            input and never returned, or -1 if there is none. In both the indexes and the values of
+            this list, the operations that never returned are numbered from 0 in call order.
 
     Complexity: O(n log n + n c) time and O(n c) memory for n operations, of which at most c are
     concurrent.
@@ -139,15 +139,17 @@ class Search:
 
     Attributes:
         timeline: The calls and returns to search.
-        steps: The number of model steps so far.
-        legal: Whether the part is linearizable; None until the search has finished.
-        longest: The longest partial linearizations so far, as operation numbers. For a legal
-            history, this is the complete linearization, which may omit operations that never
-            returned.
-        furthest: The greatest `base` that the search has reached. The search has found no
-            linearization that includes the operation with this number.
-        seen: The visited configurations. Each (base, mask, state) maps to the `pending` masks with
-            which it was reached.
+        steps: The number of calls to `Model.step` so far.
+        legal: Whether the operations are linearizable; None until the search has finished.
+        longest: The longest partial linearizations so far, as indexes into `timeline.operations`.
+            For a linearizable history, the list holds the complete linearization, which may omit
+            operations that never returned.
+        furthest: The index in `timeline.operations` of the earliest-returning operation that the
+            search has not managed to linearize together with all operations that returned before
+            it.
+        seen: The visited search states. In each dict key (base, mask, state), `base` and `mask`
+            identify the returned operations that are linearized, and `state` is the model's state.
+            Each dict value lists bit masks of the linearized operations that never returned.
     """
 
     def __init__(self, model: Model[Any, Any, Any], operations: Sequence[Operation]) -> None:
@@ -168,7 +170,7 @@ class Search:
         self._path: list[tuple[_Configuration, int, list[_Choice] | None, int]] = []
 
     def run(self, steps: int) -> None:
-        """Run about `steps` model steps (possibly a few more), or until the search ends."""
+        """Continue the search until it ends or has made at least `steps` more model steps."""
         until = self.steps + steps
         while self.legal is None:
             if self.steps >= until:
@@ -189,7 +191,7 @@ class Search:
             self._now, self._tried, self._spares, _ = self._path.pop()
 
     def _choose(self) -> _Choice | None:
-        """Return the next operation to linearize and the resulting configuration, or None."""
+        """Return (next operation to linearize, resulting search state), or None at a dead end."""
         if not self._tried and (number := self._legal_pure()) is not None:
             self._tried, self._spares = _NOTHING_ELSE, []
             after = self._placed(number, self._now[3])
@@ -197,7 +199,7 @@ class Search:
         return self._next_returned() or self._next_pending()
 
     def _legal_pure(self) -> int | None:
-        """Return a pure operation that is legal in the current configuration, or None."""
+        """Return the number of a read-only operation that can be linearized next, or None."""
         base, mask, _, state = self._now
         for number in self.timeline.eager[base]:
             if mask >> (number - base) & 1:
@@ -209,7 +211,10 @@ class Search:
         return None
 
     def _next_returned(self) -> _Choice | None:
-        """Return the next legal choice among the operations that returned, or None."""
+        """Return the next untried (operation, search state) among returned operations, or None.
+
+        Only operations that the model allows in the current state are considered.
+        """
         timeline = self.timeline
         base, mask, _, state = self._now
         candidates = timeline.candidates[base]
@@ -227,20 +232,24 @@ class Search:
         return None
 
     def _next_pending(self) -> _Choice | None:
-        """Return the next legal choice among the operations that never returned, or None."""
+        """Return the next untried (operation, search state) among unfinished operations, or None.
+
+        An unfinished operation is an operation that never returned.
+        """
         if self._spares is None:
             self._spares = self._all_pending()
         return self._spares.pop() if self._spares else None
 
     def _all_pending(self) -> list[_Choice]:
-        """Return a choice for each operation that never returned and can be linearized next.
+        """Return the operations that never returned and can be linearized next.
 
-        The choices are in reverse call order.
+        Each item is a choice: a pair (operation number, resulting search state). The choices are in
+        reverse call order.
 
-        All choices are added to `seen` before the search continues from any of them. A visited
-        `pending` set lets the search skip all its supersets. If the search tried {1}, {1, 2} and
-        {1, 2, 3} before recording {2} and {3}, the search would skip nothing and visit every
-        subset.
+        All choices are added to `seen` before the search continues from any of them. Once the
+        search has visited a set of such operations, the search skips all supersets of that set that
+        produce the same model state. If the search tried {1}, {1, 2} and {1, 2, 3} before recording
+        {2} and {3}, the search would skip nothing and visit every subset.
         """
         timeline = self.timeline
         base, mask, pending, state = self._now
@@ -259,7 +268,10 @@ class Search:
         return found
 
     def _placed(self, number: int, state: Any) -> _Configuration:
-        """Return the configuration after linearizing the returned operation `number`."""
+        """Return the search state after the returned operation `number` is linearized.
+
+        `state` is the model's state after the operation.
+        """
         base, mask, pending, _ = self._now
         mask |= 1 << (number - base)
         while mask & 1:
@@ -268,7 +280,7 @@ class Search:
         return base, mask, pending, state
 
     def _is_new(self, configuration: _Configuration) -> bool:
-        """Return whether a configuration is new to the search; if so, add it to `seen`."""
+        """Return whether a search state still needs to be explored; if so, add it to `seen`."""
         base, mask, pending, state = configuration
         known = self.seen.get((base, mask, state))
         if known is None:

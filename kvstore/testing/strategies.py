@@ -1,7 +1,7 @@
 """Hypothesis strategies for commands and for logs of commands.
 
-Generated commands are well-formed and cover every kind. The commands use a small `World` of keys,
-sessions, revisions and prefixes, so that they often interact. This is the only module of the
+The generated commands are well-formed. They use a small set of keys, sessions, revisions and
+prefixes (a `World`), so that commands often affect each other. This is the only module of the
 package that needs `hypothesis`, so no other module imports it. Import the module explicitly with
 `from kvstore.testing import strategies`.
 
@@ -69,10 +69,10 @@ class World:
 
     Attributes:
         keys: The keys, in several directories; some are prefixes of others.
-        prefixes: The prefixes that selections use.
+        prefixes: The key prefixes that range reads, range deletions, quotas and ACL rules use.
         values: The values, including the empty value.
         sessions: Session IDs, which a log may or may not open.
-        bindings: The bindings of sessions.
+        bindings: The names of the resources, such as nodes, that sessions can depend on.
         revisions: The highest revision that commands refer to.
         ttl_max: The maximum TTL of a key, in milliseconds.
         time_step_max: The maximum time between two log entries, in milliseconds.
@@ -96,7 +96,7 @@ class World:
 SMALL: Final = World()
 
 LogEntry: TypeAlias = tuple[Command, int | None, str | None]
-"""An entry of a log: the command, `now` and the actor."""
+"""A log entry: the `command`, `now` and `actor` arguments of one call to `Store.apply`."""
 
 
 def weighted(*choices: tuple[int, SearchStrategy[Any]]) -> SearchStrategy[Any]:
@@ -123,7 +123,7 @@ def _flags() -> SearchStrategy[int]:
 
 
 def _selections(world: World) -> SearchStrategy[dict[str, str | None]]:
-    """Return a strategy for the fields that select keys."""
+    """Return a strategy for keyword arguments that select keys: `prefix`, or `start` and `end`."""
     keys = st.sampled_from(world.keys)
     prefixes = st.sampled_from(world.prefixes).map(_prefix)
     ranges = st.builds(_range, keys, st.one_of(st.none(), keys))
@@ -452,13 +452,14 @@ def commands(world: World = SMALL, *, access: bool = False) -> SearchStrategy[Co
 def logs(
     world: World = SMALL, *, access: bool = False, min_size: int = 0, max_size: int = 40
 ) -> SearchStrategy[list[LogEntry]]:
-    """Return a strategy for logs: commands with actors and mostly increasing times.
+    """Return a strategy for lists of (command, now, actor) entries; `now` usually increases.
 
-    Most logs start by opening the world's sessions, so that locks can be acquired.
+    Most logs start by opening the sessions in `world.sessions`, so that locks can be acquired.
 
     Args:
         world: The values that the commands use.
-        access: Whether to include access control commands, and to apply commands with actors.
+        access: Whether to include access control commands, and to choose each entry's actor from
+            `world.actors`. If false, every actor is None.
         min_size: Minimum number of entries, excluding the entries that open the sessions.
         max_size: Maximum number of entries, excluding the entries that open the sessions.
     """

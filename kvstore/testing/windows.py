@@ -1,15 +1,16 @@
-"""The shortest illegal window: the smallest part of a history that shows a violation.
+"""Finds the shortest time interval (window) of a history that shows a linearizability violation.
 
 `shortest_window` starts from a search that found no linearization. That search was exhaustive, so
 it has visited every state that the system could have been in at any moment.
 
-A window ends at the earliest return that no linearization can include. The window begins at the
-latest call for which the operations in the window cannot be linearized from any state that was
-possible at that call. An operation that is already in flight when the window begins may have taken
-effect earlier, so the operation is optional within the window.
+A window ends when the first operation that cannot be linearized returns. The window begins at a
+call, chosen as late as possible under one condition: the operations in the window must not be
+linearizable from any state that the system could have had at that call. An operation that is
+already in flight when the window begins may have taken effect earlier, so the operation is optional
+within the window.
 
 For comparison, Porcupine shows the longest partial linearizations of the whole history, and Knossos
-shows the last configurations before the failed operation.
+shows its last search states before the operation that cannot be linearized.
 """
 
 from __future__ import annotations
@@ -37,7 +38,8 @@ class Window:
         begin: The time of the call at which the window begins.
         end: The time at which the window ends, which is the return of the operation that cannot be
             linearized.
-        states: All states that were possible at `begin`, in order of discovery.
+        states: All model states that were possible at `begin`, in the order in which the search
+            found them.
         operations: The operations in flight between `begin` and `end`, in order of calls.
         stuck: The operation that returns at `end`.
         is_shortest: Whether the window is known to be the shortest. The value is False if the
@@ -54,7 +56,7 @@ class Window:
 
 
 def shortest_window(model: Model[Any, Any, Any], search: Search) -> Window:
-    """Return the shortest window of a part that `search` found illegal.
+    """Return the shortest `Window` that shows the linearizability violation that `search` found.
 
     Complexity: usually O(c) small searches, where c is the number of concurrent operations; the
     searches share `WINDOW_STEPS_MAX` steps.
@@ -108,7 +110,10 @@ def _bits(mask: int, offset: int) -> list[int]:
 
 
 def _overlapping(timeline: Timeline, start: int, stuck: int) -> list[int]:
-    """Return the operations in flight from `start` until `stuck` returns, in call order."""
+    """Return the numbers of the operations that overlap a window, in call order.
+
+    The window extends from the timeline position `start` to the return of operation `stuck`.
+    """
     end = timeline.returns[stuck]
     numbers = [
         number
@@ -119,9 +124,10 @@ def _overlapping(timeline: Timeline, start: int, stuck: int) -> list[int]:
 
 
 def _excerpt(timeline: Timeline, start: int, stuck: int) -> list[Operation]:
-    """Return a window's operations as a history to check against the `_Possible` model.
+    """Return the operations between position `start` and the return of `stuck` as a history.
 
-    The time of each call or return is its position in the timeline.
+    The history is in the form that the `_Possible` model checks. The time of each call or return is
+    its position in the timeline.
     """
     end = timeline.returns[stuck]
     excerpt: list[Operation] = []
@@ -160,7 +166,7 @@ def _window(
 class _Request:
     """An input for `_Possible`: the request and the response of an operation in the window.
 
-    The value also records whether the operation may have taken effect before the window began.
+    `is_optional` is true if the operation may have taken effect before the window began.
     """
 
     input: Any
@@ -185,7 +191,7 @@ class _Possible(Model[frozenset[Any], _Request, Any]):
         request: _Request,
         output: Any,  # noqa: ARG002 - in `request`
     ) -> tuple[bool, frozenset[Any]]:
-        """Return whether any state allows the output, and the set of resulting states."""
+        """Return (whether `request` is legal in any of the possible states, the next states)."""
         steps = (self._model.step(each, request.input, request.output) for each in state)
         after = frozenset(following for legal, following in steps if legal)
         if request.is_optional:

@@ -1,9 +1,9 @@
-"""One watch: its pending changes and its position in the history.
+"""The delivery state of one watch: its queued changes and its position in the store's history.
 
 Changes are never copied. A watch queues a bounded number of references to changes, and reads later
 changes from the history, which all watches share. A watch that is not polled does not delay other
-watches. If the history discards changes that a watch has not read yet, the watch reports a "lost"
-batch.
+watches. If the history discards changes that a watch has not read yet, the watch ends with a final
+batch of the kind "lost".
 """
 
 from __future__ import annotations
@@ -33,10 +33,11 @@ class WatchCursor:
     Attributes:
         id: The watch ID.
         spec: The selected keys and the options of the watch.
-        place: The sequence number from which the watch reads the history once `pending` is empty.
-            None if the watch has caught up and receives new changes through `notify`.
+        place: The position in the store's history (a sequence number) of the next change to read
+            into `pending`. None if the watch has caught up and receives new changes through
+            `notify`.
         pending: The queued changes, in order. Their sequence numbers are lower than `place`.
-        room: While `pending` is shorter than this length, the hub may append changes directly
+        room: The length up to which the dispatcher of changes may append to `pending` directly,
             instead of calling `notify`. The value is 0 if the watch filters changes or `place` is
             not None.
         reported: Whether a batch of events has been polled since the watch's progress timer last
@@ -66,7 +67,11 @@ class WatchCursor:
         return not self.pending and self.place is None and not self.mark
 
     def notify(self, sequence: int, change: Change) -> bool:
-        """Record a change to a watched key; return whether the change makes the watch ready."""
+        """Queue a change to a watched key; return whether the watch has a new change to report.
+
+        If `pending` is full, the watch reads the change from the history later. The result is False
+        if the watch filters out the change or is already reading from the history.
+        """
         if self.place is not None or not (self._is_plain or self._wants(change)):
             return False
         if self._is_full():
@@ -95,7 +100,7 @@ class WatchCursor:
 
         Args:
             history: The history.
-            newest: The index up to which changes were dispatched to the watches.
+            newest: The revision up to which changes were dispatched to the watches.
         """
         if self.pending:
             return self.pending[0][REVISION] - 1
@@ -108,15 +113,15 @@ class WatchCursor:
     def poll(
         self, history: History, end: int, newest: int, events_max: int, readable: Filter
     ) -> WatchBatch | None:
-        """Return the next batch, or None if there is none.
+        """Return the watch's next `WatchBatch`, or None if the watch has nothing to report.
 
         Args:
             history: The history.
-            end: The sequence number up to which changes were dispatched to the watches.
+            end: The sequence number of the first change not yet dispatched to the watches.
             newest: The revision up to which changes were dispatched to the watches.
             events_max: Maximum number of events, 1 or more.
-            readable: A function that takes keys and returns the keys that the actor may read. Pass
-                None if the actor may read all keys.
+            readable: A function that takes keys and returns the keys that the watch's client has
+                permission to read. Pass None if the client may read all keys.
         """
         if self.place is not None:
             if self.place < history.floor_sequence and not self.pending:
@@ -179,7 +184,10 @@ class WatchCursor:
         return len(pending) > limit
 
     def _cut(self, history: History, events_max: int) -> tuple[int, bool]:
-        """Return how many changes to report, and whether the batch splits a revision."""
+        """Return (number of pending changes in the next batch, whether the batch is a fragment).
+
+        A fragment contains only some of the changes of a revision.
+        """
         pending = self.pending
         if self.spec.coalesce:
             pending[:] = coalesced(pending)
