@@ -3,25 +3,27 @@
 `Store` is a deterministic state machine for a replicated log. It has no network, clock, disk,
 outputs or timers. Its contract:
 
-1. `apply` is the only input. The same commands with the same indexes and times produce the same
-   results, changes, digests and snapshots, byte for byte, on every replica.
+1. `apply` is the only method that changes the state. The same commands with the same indexes and
+   times produce the same results, changes, digests and snapshots, byte for byte, on every replica.
 2. Every command from a log produces a result. A command that fails changes no data and returns a
-   refusal, a value that describes the cause. An exception indicates a bug in the calling program,
-   such as a field of the wrong type in a command applied without an index. A call that raises also
-   changes nothing.
-3. Time comes from `now`, the timestamp in milliseconds that the proposer wrote into the log.
-   Sessions and keys expire only when a `Tick` is applied; `next_tick` is the time to propose the
-   next `Tick`.
-4. The log index serves as the compare-and-set token, the revision in the history, the index of a
-   blocking query, the fencing token and the position of a snapshot. The index never decreases.
+   refusal, a value that describes the cause. An exception indicates a bug in the calling program.
+   For example, `apply` raises if it is called without a log index and a field of the command has
+   the wrong type. A call that raises also changes nothing.
+3. The store's only source of time is the `now` argument of `apply`: a timestamp in milliseconds
+   that the proposer of the command wrote into the log entry. Sessions and keys expire only when a
+   `Tick` is applied; `next_tick` is the time to propose the next `Tick`.
+4. By default, a command's log index is also the revision of its changes. That number is used for
+   compare-and-set, for blocking queries, as the fencing token of a lock, and to identify the last
+   command in a snapshot. The index never decreases.
 5. Reads have no side effects. `query` enforces the permissions of an actor (the caller's access
    token). The other read methods bypass access control.
 6. Every limit that can change a result is in `Config`, which is part of the state.
 
-`Watches` is a separate state machine, local to one replica. Publish the result of each `apply` to
-`Watches`, poll the watches, and call `handle_timeout` at `next_timeout`. `SnapshotWriter`
-serialises a store while writes continue, and `SnapshotReader` restores the store.
-`kvstore.dialects` provides the APIs of Consul, etcd and ZooKeeper.
+`Watches` is a separate state machine, local to one replica. Pass the return value of each `apply`
+to `Watches.publish`, poll the watches, and call `Watches.handle_timeout` at the time that
+`Watches.next_timeout` returns. `SnapshotWriter` serialises a store while writes continue, and
+`SnapshotReader` restores the store. `kvstore.dialects` provides the APIs of Consul, etcd and
+ZooKeeper.
 
 >>> from kvstore import Put, Store
 >>> store = Store()

@@ -1,7 +1,7 @@
 """The representations of a change to one key: a tuple internally, an `Event` in the API.
 
-The history is a list of changes. Like records (see `kvstore.entry`), changes are plain tuples, not
-tuple subclasses.
+The store's history is a list of `Change` values. These values are plain tuples, not tuple
+subclasses, as are the stored records of keys (see `kvstore.entry`).
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ class Cause(IntEnum):
 
 
 # One change of a key: (revision, key, the new record or None for a deletion, the previous record or
-# None, cause, link). If the change creates the key, the link is the sequence number of the key's
-# last deletion. The link is -1 if the key was never deleted, if the deletion was compacted, or if
-# the change does not create the key.
+# None, cause, link). If the change creates the key, the link is the sequence number, in the
+# history, of the change that last deleted the key. The link is -1 if the key was never deleted, if
+# the deletion was compacted, or if the change does not create the key.
 Change: TypeAlias = tuple[int, str, Record | None, Record | None, int, int]
 
 REVISION: Final = 0
@@ -49,7 +49,7 @@ class Event:
     Attributes:
         kind: "put" or "delete".
         key: The key.
-        revision: The index of the command that changed the key.
+        revision: The revision of the change; by default, the log index of the command that made it.
         entry: The entry after the change; None for a deletion.
         previous: The entry before the change; None if the key was absent or the watch did not
             request previous entries.
@@ -65,12 +65,12 @@ class Event:
 
 
 def make_event(change: Change, *, previous: bool = False, keys_only: bool = False) -> Event:
-    """Return the event for a change.
+    """Convert an internal `Change` tuple to the public `Event`.
 
     Args:
         change: The change.
-        previous: Whether to include the previous entry.
-        keys_only: Whether to omit values.
+        previous: Whether to include the key's entry from before the change.
+        keys_only: Whether to replace the values in the event's entries with `b""`.
     """
     revision, key, new, old, cause, _ = change
     return Event(

@@ -1,9 +1,9 @@
 """The commands that a log can contain, as plain values.
 
-A command describes only the operation; its index, time and actor are separate arguments of
-`Store.apply`. The constructors validate nothing, because a log may contain commands that no correct
-program built. The store refuses a field that has the wrong type, is out of range or is too large,
-with the same result on every replica.
+A command describes only the operation; its log index, timestamp and actor (the caller's token) are
+separate arguments of `Store.apply`. The constructors validate nothing, because they must also be
+able to represent invalid commands that are decoded from a log. The store refuses a field that has
+the wrong type, is out of range or is too large, with the same result on every replica.
 
 Treat commands as immutable, and never assign to their fields. The most frequently used command
 classes are not frozen, because a frozen class takes three times as long to construct.
@@ -14,8 +14,8 @@ To add a command, add the following. Tests that iterate over all commands fail i
    the command);
 2. a function in `kvstore.applying` that executes it, listed in `OPERATIONS` (transactions.py) or in
    `_HANDLERS` (store.py);
-3. its number and its fields in `kvstore.codec.command_forms`, and any new result type in
-   `result_forms`;
+3. its kind number (type tag) and its field layout in `kvstore.codec.command_forms`, and any new
+   result type in `result_forms`;
 4. its required permission in `_RIGHTS` of `kvstore.acl.access`;
 5. a simple reference implementation in `kvstore.testing.naive_store`.
 
@@ -43,7 +43,10 @@ class Keep(Enum):
 
 
 KEEP: Final = Keep.KEEP
-"""A sentinel that leaves a field of an entry unchanged. A new entry gets the field's default."""
+"""A sentinel for a command field that leaves the key's value, flags, owner or TTL unchanged.
+
+If the command creates the key, `KEEP` means an empty value, flags of 0, no owner or no TTL.
+"""
 
 OnEnd: TypeAlias = Literal["release", "delete"]
 SequenceMode: TypeAlias = Literal["counter", "revision"]
@@ -69,11 +72,11 @@ class Put(Plain):
         owner: The session that owns the key; the key is deleted when that session ends. None means
             no owner, and `KEEP` leaves the owner unchanged.
         ttl: Milliseconds after which the key is deleted unless it is written or touched again. None
-            means no TTL; KEEP restarts the existing TTL.
+            means no TTL; `KEEP` keeps the key's current TTL, if any, and restarts its countdown.
         keep_value: Whether to update only the metadata and leave the value unchanged. If true, the
             command is refused when the key is absent.
-        force: Create a revision even if nothing changes.
-        want_previous: Return the entry that was replaced.
+        force: Whether to create a new revision even if the write changes nothing.
+        want_previous: Whether the result includes the key's entry from before the write.
 
     Result: `PutOk`. Refusals: `CasMismatch`, `VersionMismatch`, `NoSession`, `NotFound`,
     `TooLarge`, `QuotaExceeded`, `Denied`, `Malformed`.
@@ -104,8 +107,9 @@ class Create(Plain):
             means no TTL.
         sequence: The kind of number to append to `key`, or None to append no number. "counter"
             appends the next value of the directory's counter, which counts the sequential keys
-            created in the key's directory. A new counter starts above all numbers that the counters
-            of deleted directories issued. "revision" appends the index of the command as 20 digits.
+            created in the key's directory. A new counter starts above every number issued in any
+            deleted directory, so a recreated directory never reuses a number. "revision" appends
+            the command's revision, zero-padded to 20 digits.
         width: Minimum number of digits of the counter, which is zero-padded; 1 to 20.
 
     Result: `PutOk` with the full key that was created. Refusals: `Exists`, and the refusals of
@@ -131,7 +135,7 @@ class Delete(Plain):
             key is absent.
         if_version: Delete only if the key has this `version`. The condition is ignored if the key
             is absent.
-        want_previous: Return the entry that was deleted.
+        want_previous: Whether the result includes the deleted entry.
 
     Result: `DeleteOk`. Refusals: `CasMismatch`, `VersionMismatch`, `Denied`, `Malformed`.
     """
@@ -144,15 +148,15 @@ class Delete(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class DeleteRange(Plain):
-    """Delete all selected keys in key order, as a single revision.
+    """Delete all keys with a prefix or in a range, in key order and as a single revision.
 
     Attributes:
         prefix: Select the keys that begin with this string; or use `start` and `end`.
         start: The first key of the range.
         end: The exclusive end of the range, or None for no upper bound.
-        limit: Maximum number of keys to delete, or None for all. The result's `next` is the key at
-            which to continue.
-        want_previous: Return the entries that were deleted.
+        limit: Maximum number of keys to delete, or None for all. If keys remain, the result's
+            `next` is the first key that was not deleted.
+        want_previous: Whether the result includes the deleted entries.
 
     Result: `DeleteOk`. Refusals: `Denied`, `Malformed`.
     """
@@ -182,7 +186,7 @@ class Lock(Plain):
     """Acquire the lock on a key for a session; the key is created if it is absent.
 
     Locks are advisory: other clients can still write the key. If the session already holds the
-    lock, only the value and flags are updated.
+    lock, the command succeeds and updates only the key's value and flags.
 
     Attributes:
         key: The key.
@@ -202,7 +206,9 @@ class Lock(Plain):
 
 @attrs.define(eq=False, repr=False)
 class Unlock(Plain):
-    """Release the lock on a key. The lock can be acquired again immediately, without a delay.
+    """Release the lock on a key.
+
+    No lock delay applies, so any session can acquire the lock immediately.
 
     Attributes:
         key: The key.
@@ -223,19 +229,20 @@ class Unlock(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class Check(Plain):
-    """Compare a field of a key with an expected value. Valid only in a transaction.
+    """Compare a key's value or metadata with an expected value. Valid only in a transaction.
 
-    If the check selects several keys, the comparison must hold for every key. For an absent key or
-    an empty selection, numeric fields are compared as 0, and the "lock" and "owner" fields as "".
-    An absent key has no value, so every comparison of its value fails, even "!=".
+    If the check selects several keys, the comparison must hold for every key. If the key is absent
+    or the range contains no keys, numeric fields are compared as 0, and the "lock" and "owner"
+    fields as "". An absent key has no value, so every comparison of its value fails, even "!=".
 
     Attributes:
         key: The key to check, or None to check the keys selected by `prefix` or `start` and `end`.
-        target: The field to compare: "exists" (a bool), "value" (bytes), "create", "mod",
-            "version", "flags" (numbers), "lock" (the ID of the session that holds the lock) or
-            "owner" (the ID of the session that owns the key).
+        target: The field to compare: "exists" (a bool), "value" (bytes), "create" (the creation
+            revision), "mod" (the last modification revision), "version", "flags" (all four are
+            integers), "lock" (the ID of the session that holds the lock) or "owner" (the ID of the
+            session that owns the key).
         operator: The comparison operator.
-        operand: The value to compare with; it must have the type of the target.
+        operand: The value to compare with; its type must match the field that `target` names.
         prefix: Select the keys that begin with this string.
         start: The first key of a range.
         end: The exclusive end of the range, or None for no upper bound.
@@ -269,7 +276,7 @@ class Get(Plain):
 
 @attrs.define(eq=False, repr=False)
 class Range(Plain):
-    """Read the entries of a selection.
+    """Read the entries whose keys have a prefix or lie in a range.
 
     The store selects the keys as of `revision`, then applies the filters, the sort order and the
     limits, in that order. A read of the current revision that has no filters and sorts by key scans
@@ -280,13 +287,14 @@ class Range(Plain):
         start: The first key of the range.
         end: The exclusive end of the range, or None for no upper bound.
         revision: The revision to read, or None for the current one.
-        limit: Maximum number of entries, or None.
-        after: Continue after this key, which is the `next` of an earlier result. Valid only when
-            sorting by key.
-        max_bytes: Maximum total size of keys and values in bytes, or None. The first entry is
-            returned even if it exceeds this size.
+        limit: Maximum number of entries to return, or None for no limit.
+        after: For pagination, the key after which to continue: the `next` field of the previous
+            result. Valid only when sorting by key.
+        max_bytes: Maximum total size of keys and values in bytes, or None for no limit. The first
+            entry is returned even if it exceeds this size.
         keys_only: Whether to omit the values.
-        sort: The field to sort by. Ties stay in key order.
+        sort: The field to sort by. Entries with equal values of that field are in ascending key
+            order.
         descending: Sort in descending order.
         min_mod_revision: Omit keys last modified before this revision; None for no filter.
         max_mod_revision: Omit keys last modified after this revision; None for no filter.
@@ -320,7 +328,7 @@ class Range(Plain):
 
 @attrs.define(eq=False, repr=False)
 class Count(Plain):
-    """Count the selected keys without iterating over them.
+    """Count the keys that have a prefix or lie in a range, normally without iterating over them.
 
     Attributes:
         prefix: Select the keys that begin with this string; or use `start` and `end`.
@@ -328,8 +336,8 @@ class Count(Plain):
         end: The exclusive end of the range, or None for no upper bound.
         revision: The revision to read, or None for the current one.
 
-    Result: `CountOk`. Refusals: `Compacted`, `Future`, `Malformed`. If the actor may not read the
-    whole selection, the store visits the keys and counts the readable ones.
+    Result: `CountOk`. Refusals: `Compacted`, `Future`, `Malformed`. If the actor may not read every
+    key in the range, the store iterates over the keys and counts only the readable ones.
     """
 
     prefix: str | None = None
@@ -340,17 +348,18 @@ class Count(Plain):
 
 @attrs.define(eq=False, repr=False)
 class Keys(Plain):
-    """List keys, grouped at a separator like the names in a directory.
+    """List the keys and subdirectories under a prefix, like a directory listing.
 
     A key that contains the separator after the prefix is truncated after that separator, and each
-    truncated name is returned once. The store does not iterate over the keys that are grouped under
-    such a name.
+    truncated name is returned once. The store does not iterate over the remaining keys that begin
+    with a truncated name.
 
     Attributes:
         prefix: Select the keys that begin with this string.
-        separator: The separator at which keys are grouped; "" disables grouping.
-        limit: Maximum number of names, or None.
-        after: Continue after this name, which is the `next` of an earlier result.
+        separator: The string after which keys are truncated; "" lists every key in full.
+        limit: Maximum number of names to return, or None for no limit.
+        after: For pagination, the name after which to continue: the `next` field of the previous
+            result.
         revision: The revision to read, or None for the current one.
 
     Result: `KeysOk`. Refusals: `Compacted`, `Future`, `Malformed`.
@@ -367,12 +376,12 @@ class Keys(Plain):
 class Txn(Plain):
     """Run operations atomically: either a whole branch takes effect, or nothing does.
 
-    The `when` checks of all nesting levels are evaluated first, against the state before the
-    transaction, and select the branches. The operations then run in order, and each sees the
-    effects of the earlier operations. If an operation is refused, the whole transaction is rolled
-    back. Unless `stop_at_first` is set, the remaining operations run before the rollback, so that
-    every refusal is returned. Several writes to one key are merged: the key's version increases at
-    most once, and watches receive at most one event.
+    First, the `when` checks of the transaction and of its nested transactions choose the branches.
+    All these checks see the state from before the transaction. The operations then run in order,
+    and each sees the effects of the earlier operations. If an operation is refused, the whole
+    transaction is rolled back. Unless `stop_at_first` is set, the remaining operations run before
+    the rollback, so that every refusal is returned. Several writes to one key are merged: the key's
+    version increases at most once, and watches receive at most one event.
 
     Attributes:
         when: Checks that choose the branch: `then` if all pass, else `otherwise`.
@@ -394,7 +403,7 @@ class SessionOpen(Plain):
     """Open a session, which can hold locks and own keys.
 
     Attributes:
-        id: The session ID, or None to derive one from the index of the command.
+        id: The session ID, or None to use the command's log index, as 16 hexadecimal digits.
         ttl: Milliseconds of logical time after which the session expires unless it is renewed; None
             for no expiry.
         on_end: The action to take on the session's locked keys when the session ends: "release" or
@@ -402,9 +411,9 @@ class SessionOpen(Plain):
         lock_delay: Milliseconds for which the session's locks cannot be acquired after the session
             ends. The value is capped at `Config.lock_delay_max`.
         bindings: Names of resources that the session depends on, such as "node:web-1". An
-            `Invalidate` of any of them ends the session.
+            `Invalidate` command that lists any of these names ends the session.
         name: A human-readable name.
-        meta: Opaque pairs of strings.
+        meta: Application-defined metadata, as (name, value) pairs of strings.
 
     Result: `SessionOk`. Refusals: `SessionExists`, `BadTtl`, `TooLarge`, `Denied`, `Malformed`.
     """
@@ -423,7 +432,7 @@ class SessionRenew(Plain):
     """Restart the TTL of one or more sessions, without creating a revision.
 
     Attributes:
-        ids: The session IDs; unknown IDs are listed in the result.
+        ids: The session IDs; unknown IDs are not an error, and are returned in `RenewOk.missing`.
 
     Result: `RenewOk`. Refusals: `Denied`, `Malformed`.
     """
@@ -446,7 +455,9 @@ class SessionClose(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class Invalidate(Plain):
-    """End every session that has one of these bindings, in the order of their IDs.
+    """End every session that depends on one of the named resources, in order of session ID.
+
+    A session depends on the resources in its `SessionOpen.bindings`.
 
     Attributes:
         bindings: Names of resources that failed or were removed, such as "node:web-1".
@@ -461,15 +472,15 @@ class Invalidate(Plain):
 class Tick(Plain):
     """Expire the sessions and keys whose deadlines have passed.
 
-    Every deadline is compared with the logical clock when the command is applied, so a stale or
-    repeated tick changes nothing.
+    Every deadline is compared with the logical clock when the command is applied, so a delayed or
+    repeated `Tick` never expires a session or key early.
 
     Attributes:
         limit: Maximum number of sessions and keys to expire. Each session counts as one towards the
             limit, and so does each key that the session locks or owns. If any session or key is
             due, at least one expires, even if that exceeds the limit. Sessions expire before keys.
-            If the limit leaves a due session unexpired, keys with an expired TTL are also left for
-            a later `Tick`. `TickOk.more` reports whether more sessions or keys are due.
+            If the limit is reached before all due sessions have expired, no key expires by its TTL
+            until a later `Tick`. `TickOk.more` reports whether more sessions or keys are due.
 
     Result: `TickOk`. Refusals: `Malformed`.
     """
@@ -479,12 +490,13 @@ class Tick(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class Rebase(Plain):
-    """Switch logical time to the clock of a new proposer, without a jump in logical time.
+    """Make the store's logical time follow a new leader's clock, continuing from its current value.
 
     A new leader must propose `Rebase` as its first command. Otherwise, a leader whose clock is
     ahead would expire sessions early, and a leader whose clock is behind would stop logical time.
-    The command requires `now`. It requires no permission, because every leader has to propose it.
-    Never accept `Rebase` from clients, because clients could use it to delay logical time.
+    The command must be applied with a `now` timestamp. `Rebase` requires no permission, because
+    every leader has to propose it. Never accept `Rebase` from clients, because clients could use it
+    to delay logical time.
 
     Result: `RebaseOk`. Refusals: `Malformed`.
     """
@@ -492,10 +504,10 @@ class Rebase(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class Compact(Plain):
-    """Discard the history below a revision; that revision and later ones stay readable.
+    """Discard the history before a revision; that revision and later ones stay readable.
 
     Attributes:
-        revision: The new floor: the oldest revision that stays readable.
+        revision: The oldest revision that stays readable.
 
     Result: `CompactOk`. Refusals: `Compacted`, `Future`, `Denied`, `Malformed`.
     """
@@ -509,8 +521,8 @@ class SetQuota(Plain):
 
     Attributes:
         prefix: The prefix of the keys that the quota covers.
-        max_keys: Maximum number of keys, or None.
-        max_bytes: Maximum total size of keys and values in bytes, or None.
+        max_keys: Maximum number of keys, or None for no limit.
+        max_bytes: Maximum total size of keys and values in bytes, or None for no limit.
 
     Result: `Ok`. Refusals: `OverAlready`, `TooLarge`, `Denied`, `Malformed`.
     """
@@ -535,7 +547,7 @@ class DropQuota(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class SetPolicy(Plain):
-    """Create or replace the access control policy with this name.
+    """Create an access control policy, or replace the policy that has the same name.
 
     Result: `Ok`. Refusals: `Denied`, `TooLarge`, `Malformed`.
     """
@@ -600,7 +612,8 @@ class Configure(Plain):
     Attributes:
         config: The complete configuration; derive it from `store.config` with `attrs.evolve`.
 
-    Result: `ConfigureOk` with the old configuration. Refusals: `Denied`, `Malformed`.
+    Result: `ConfigureOk` with the old configuration. Refusals: `Denied`, `Malformed`,
+    `Unsupported`.
     """
 
     config: Config
@@ -608,14 +621,15 @@ class Configure(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class Noop(Plain):
-    """Advance the index and the time without changing any data. Result: `Ok`."""
+    """Advance the applied index and logical time without changing any data. Result: `Ok`."""
 
 
 @attrs.frozen(eq=False, repr=False)
 class Unknown(Plain):
     """A log entry that this release cannot decode: a newer command, or corrupt bytes.
 
-    Decoders return this command, so that every replica refuses such an entry in the same way.
+    `read_command` returns this command instead of raising, so that every replica refuses an
+    undecodable log entry in the same way.
 
     Attributes:
         kind: "command N" if the decoder could read the command's kind number N; otherwise "bytes".

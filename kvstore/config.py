@@ -1,9 +1,9 @@
 """The replicated configuration: every limit and option that can change a result.
 
 The configuration is part of the state: only the `Configure` command changes it, and snapshots
-include it. Without this rule, replicas with different limits would compute different results from
-the same log. Limits that affect only one replica, such as the number of watches, are constructor
-arguments of the class concerned.
+include it. If each replica had its own configuration, replicas could compute different results from
+the same log. Limits that affect only one replica, such as the number of watches, are not
+replicated; they are constructor arguments of classes such as `Watches`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ INTEGER_MAX: Final = 2**63 - 1
 UNSIGNED_MAX: Final = 2**64 - 1
 
 TIME_MAX: Final = 2**62
-"""The maximum accepted `now`. It exceeds any real clock value and leaves room to add a TTL."""
+"""The maximum accepted `now`, in milliseconds.
+
+This limit exceeds any real clock value, and leaves room to add a TTL within 64 bits.
+"""
 
 
 @attrs.frozen(kw_only=True)
@@ -39,18 +42,19 @@ class Config:
     program:
 
     - the number of keys, sessions, policies and tokens (`SetQuota` limits keys and bytes);
-    - the number of directories with a sequence counter;
+    - the number of directories that have a counter for sequential keys (see `Create`);
     - the size of the history in bytes (only the number of changes is limited);
     - the number of keys that one command may select.
 
     Attributes:
         key_size_max: Maximum size of a new key in UTF-8 bytes. The range is 1 to 65,536, or 1 to
-            2**22 at feature level 2. Existing keys may be longer, and can still be read, changed
-            and deleted. ZooKeeper and Consul state no limit; etcd limits only the request size.
+            2**22 at feature level 2. If the limit is lowered, existing keys that exceed it can
+            still be read, changed and deleted. ZooKeeper and Consul state no limit; etcd limits
+            only the request size.
         value_size_max: Maximum size of a value in bytes; 0 to 2**30. Consul's limit is 512 KiB, and
             etcd's is 1.5 MiB.
-        operations_max: Maximum number of operations and checks in a transaction, nested ones
-            included; 1 to 1,000,000. The limit of Consul and etcd is 128.
+        operations_max: Maximum number of operations and checks in a transaction, including the
+            contents of nested transactions; 1 to 1,000,000. The limit of Consul and etcd is 128.
         depth_max: Maximum nesting depth of transactions. The range is 1 to 32, or 1 to 128 at
             feature level 2. etcd's limit is 128.
         session_ttl_min: Minimum session TTL in milliseconds; 1 or more. Consul's minimum is 10 s,
@@ -61,30 +65,32 @@ class Config:
             multiplied by this factor. Consul uses 2, and etcd uses 1.
         session_keys_max: Maximum number of keys that one session may own or lock, which bounds the
             work of ending the session; 1 to 2**30.
-        lock_delay_max: Maximum lock delay in milliseconds; 0 or more. Consul's maximum is 60 s.
+        lock_delay_max: Maximum lock delay (the time for which a lock cannot be acquired after its
+            holder's session ends) in milliseconds; 0 or more. Consul's maximum is 60 s.
         history_changes: Number of changes kept for historical reads, watches and `changes_since`.
             The store trims the history in batches, so the history may exceed this number by one
             eighth or by 1,024 changes, whichever is greater. None keeps all changes until a
             `Compact` command, as etcd does.
-        history_age: Milliseconds of logical time after which a change may be discarded, even if
-            fewer than `history_changes` are kept; None for no age limit. For comparison, etcd's
-            periodic compaction retains an hour or more.
-        separator: The character that splits a key into directories. It can be changed only while
-            the store is empty.
+        history_age: Milliseconds of logical time after which a change may be discarded, even if the
+            history contains fewer than `history_changes` changes; None for no age limit. For
+            comparison, etcd's periodic compaction retains an hour or more.
+        separator: The character that splits a key into directories. The separator can be changed
+            only while the store has no keys, no deleted keys in its history and no counters for
+            sequential keys.
         acl: Whether access control is enabled, and whether access is allowed when no rule applies.
-        list_needs_right: Whether ranges and lists require the `list` permission on their prefix, in
-            addition to the `read` permission on each key. This option corresponds to Consul's
-            `enable_key_list_policy`.
-        feature_level: The level that determines which features replicas may use (see
-            `FEATURE_LEVEL`). Raise the level once every replica supports the new level. The level
-            cannot be lowered.
+        list_needs_right: Whether `Range`, `Count` and `Keys` require the `list` permission on the
+            requested key range, in addition to the `read` permission on each key. This option
+            corresponds to Consul's `enable_key_list_policy`.
+        feature_level: The version of the feature set that the store may use, from 1 to
+            `FEATURE_LEVEL`. During a rolling upgrade, increase the level only after every replica
+            supports the new level. The level cannot be lowered.
         counted_from: If 0, a revision is the log index of a command. Otherwise revisions are
             consecutive numbers, as in etcd, and the first revision is `counted_from + 1` (etcd
             corresponds to `counted_from=1`). If the option is set on a store that has already
             applied commands, the revisions continue from the store's applied index instead. This
             option requires feature level 2, and cannot be changed once it is set.
-        writes_reset_locks: Whether a `Put` resets the key's `lock_count` to 0, even while the lock
-            is held, as in Consul. Requires feature level 2.
+        writes_reset_locks: Whether a `Put` resets the key's `lock_count` (the number of lock
+            acquisitions) to 0, even while the lock is held, as in Consul. Requires feature level 2.
 
     Raises:
         TypeError: A field has the wrong type; the message names the field.

@@ -3,10 +3,12 @@
 This module holds the tables of policies, roles and tokens, and defines the permission that each
 store operation requires. Access is decided when a command is applied, using the tables at that
 point in the log. A command is therefore refused if an earlier log entry removed its token. Consul
-decides before it proposes a command, so Consul may still apply such a command.
+checks access before it proposes a command, so Consul may apply a command whose token has been
+removed in the meantime.
 
-An unknown or expired token is denied, regardless of the default policy. Commands without an actor
-use the anonymous token, which has no rules until you replace it with `SetToken`.
+An unknown or expired token is denied, regardless of the default policy. A command that is applied
+without an actor (the accessor ID of the caller's token) uses the anonymous token. The anonymous
+token has no rules until you define it with `SetToken`.
 
 Source: Consul agent/consul/acl.go (resolveTokenToIdentityAndAuthorizer); required permissions:
 agent/consul/kvs_endpoint.go, session_endpoint.go.
@@ -51,7 +53,7 @@ class Right:
 
     Attributes:
         resource: The kind of resource, such as `key`.
-        level: The minimum level required.
+        level: The minimum access level required, such as `Level.READ`.
         whole: Whether the operation requires the permission on every key of a range, rather than on
             a single key or resource name.
     """
@@ -83,8 +85,9 @@ OPERATIONS: Final[Mapping[str, Right | None]] = MappingProxyType(
     {name: right for right, names in _RIGHTS.items() for name in names.split()}
 )
 
-#: This policy grants all permissions through ordinary rules, so a token's other policies can still
-#: deny access. In contrast, no rule can deny access to a token with `management`.
+#: The built-in `global-management` policy grants all permissions through ordinary rules, so a
+#: token's other policies can still deny access. In contrast, no rule can deny access to a token
+#: whose `management` field is true.
 MANAGEMENT_POLICY: Final = Policy(
     GLOBAL_MANAGEMENT,
     tuple(
@@ -144,7 +147,7 @@ class Acl:
 
     @property
     def tables(self) -> tuple[Table[Policy], Table[Role], Table[Token]]:
-        """The underlying tables of policies, roles and tokens, for export by a `View`."""
+        """The underlying tables of policies, roles and tokens, for writing a snapshot."""
         return self._policies, self._roles, self._tokens
 
     # --- decisions
@@ -159,11 +162,13 @@ class Acl:
         return self._by_secret.get(secret) if secret else ANONYMOUS
 
     def authorizer(self, actor: str | None, now: int = 0) -> Authorizer | None:
-        """Return the authorizer of an actor; None if its token is unknown or has expired.
+        """Return the `Authorizer` for a token, or None if the token is unknown or has expired.
+
+        If access control is off, the result is always an authorizer that grants everything.
 
         Args:
-            actor: An accessor ID; None is the anonymous token.
-            now: The logical clock, in milliseconds.
+            actor: The accessor ID of the caller's token, or None for the anonymous token.
+            now: The store's logical time in milliseconds, used to check the token's expiry.
         """
         if self._mode is AclMode.OFF:
             return _EVERYTHING
@@ -200,12 +205,13 @@ class Acl:
         The returned decision also names the rule and the policy that apply.
 
         Args:
-            actor: An accessor ID; None is the anonymous token.
-            operation: One of `OPERATIONS`.
-            label: The target of the operation: a key, a prefix, the first key of a range, or a
-                session's node. It is empty for operations on the whole store.
+            actor: The accessor ID of the caller's token, or None for the anonymous token.
+            operation: The name of an operation in `OPERATIONS`, such as "put".
+            label: The target of the operation: a key, a prefix, the first key of a range, or the
+                name of the node that a session belongs to. The label is empty for operations on the
+                whole store.
             end: The exclusive end of the range for `delete_range`, or None for no upper bound.
-            now: The logical clock, in milliseconds.
+            now: The store's logical time in milliseconds, used to check the token's expiry.
 
         Raises:
             ValueError: There is no such operation.
@@ -253,19 +259,28 @@ class Acl:
         self._mode = mode
 
     def set_policy(self, policy: Policy) -> None:
-        """Add or replace a policy. `problem(policy)` must be None."""
+        """Add or replace a policy.
+
+        The caller must first check that `problem(policy)` returns None.
+        """
         assert self.problem(policy) is None, self.problem(policy)
         self._authorizers = {}
         self._policies.assign(policy.name, policy)
 
     def set_role(self, role: Role) -> None:
-        """Add or replace a role. `problem(role)` must be None."""
+        """Add or replace a role.
+
+        The caller must first check that `problem(role)` returns None.
+        """
         assert self.problem(role) is None, self.problem(role)
         self._authorizers = {}
         self._roles.assign(role.name, role)
 
     def set_token(self, token: Token) -> None:
-        """Add or replace a token. `problem(token)` must be None."""
+        """Add or replace a token.
+
+        The caller must first check that `problem(token)` returns None.
+        """
         assert self.problem(token) is None, self.problem(token)
         self.drop_token(token.accessor)
         self._tokens.assign(token.accessor, token)
@@ -275,7 +290,8 @@ class Acl:
     def drop_policy(self, name: str) -> bool:
         """Remove a policy, and return whether the policy was removed.
 
-        Tokens and roles keep their references to the removed policy.
+        The built-in management policy is never removed. Tokens and roles continue to list the name
+        of a removed policy, but that name grants nothing.
         """
         self._authorizers = {}
         return name != GLOBAL_MANAGEMENT and self._policies.discard(name) is not None
@@ -321,7 +337,10 @@ class Acl:
         vars(self).update(vars(loaded))
 
     def _policies_of(self, token: Token) -> list[Policy]:
-        """Return the policies of a token and its roles, plus a policy for its inline rules."""
+        """Return all policies that apply to a token, directly or through the token's roles.
+
+        If the token has inline rules (`Token.rules`), they are returned as one additional policy.
+        """
         names = list(token.policies)
         for role in token.roles:
             if role in self._roles:

@@ -1,14 +1,14 @@
 """The combined permissions of a set of policies, compiled for fast decisions.
 
-A label is the name of a resource, such as a key. This module defines the precedence of rules. An
-exact rule overrides any prefix rule. Among prefix rules, the rule with the longest matching prefix
-applies, regardless of its level. Among rules for the same label, the precedence from highest to
-lowest is deny, write, list, read. The order of policies and rules does not affect a decision.
-Tokens and their expiry are handled in access.py.
+A label is the name of a resource, such as a key. This module defines the precedence of rules. A
+rule for an exact label overrides any rule for a prefix of that label. Among prefix rules, the rule
+with the longest matching prefix applies, regardless of the access level that it grants. Among rules
+for the same label, the precedence from highest to lowest is deny, write, list, read. The order of
+policies and rules does not affect a decision. Tokens and their expiry are handled in access.py.
 
-Rules are stored in a dict by label, together with the prefix lengths in descending order. To find a
-rule, the authorizer looks up the label truncated to each of those lengths, instead of walking a
-tree.
+Rules are stored in dicts by label, and the distinct lengths of all rule prefixes are kept in
+descending order. To find the longest matching prefix rule, the authorizer looks up the label
+truncated to each of those lengths, instead of walking a tree.
 
 Source: Consul acl/policy_authorizer.go, acl/policy_merger.go, acl/static_authorizer.go.
 """
@@ -28,14 +28,14 @@ from kvstore.keys import prefix_end
 
 _DENY, _READ, _WRITE = Level.DENY, Level.READ, Level.WRITE
 _LEVELS: Final = tuple(Level)
-#: Maximum number of keys whose level an authorizer caches, and maximum length of a cached key. A
-#: full cache is cleared. Clients choose the keys, so these limits bound memory use to about a
-#: megabyte.
+#: Maximum number of keys whose access level an authorizer caches, and maximum length of a cached
+#: key. A full cache is cleared. Clients choose the keys, so these limits bound memory use to about
+#: a megabyte.
 _MEMO_SIZE: Final = 4096
 _MEMO_LENGTH: Final = 128
 
-#: The resources that can be checked: those that have rules, and service intentions, whose level can
-#: be derived from the service's level.
+#: The resource types for which access can be checked: every type of the rule language, and
+#: `intention` (Consul's rules for connections between services), which `service` rules control.
 RESOURCES: Final = frozenset((*LABELLED, *UNLABELLED, "intention"))
 
 
@@ -59,11 +59,11 @@ class Decision:
         allowed: Whether the permission is granted.
         resource: The kind of resource, such as `key`.
         label: The resource's name: a key, the first key of a range, or a node's name.
-        needed: The requested level.
+        needed: The requested access level.
         cause: The basis of the decision, such as a rule or the default policy.
         rule: The rule that applied, or None.
-        policy: The name of the rule's policy. For an inline rule of a token, this is the token's
-            accessor ID.
+        policy: The name of the policy that contains `rule`, or None if no rule applied. For a rule
+            that is attached directly to a token, this name is the token's accessor ID.
     """
 
     allowed: bool
@@ -96,12 +96,15 @@ _Grant: TypeAlias = tuple[int, Rule, str]
 
 
 def _rank(level: int) -> int:
-    """Return the precedence of a level among the rules for one label; deny is the highest."""
+    """Return the precedence of an access level when several rules have the same label.
+
+    The rule with the greatest number wins. The ascending order is read, list, write, deny.
+    """
     return level or len(_LEVELS)
 
 
 class _Table:
-    """The merged rules of one resource."""
+    """The merged access rules for one resource type, such as `key`, indexed by resource name."""
 
     __slots__ = ("_exact", "_lengths", "_prefixes", "_weak", "_weak_grants")
 
@@ -117,7 +120,11 @@ class _Table:
         self._weak_grants = [[grant for _, grant in items] for items in weak]
 
     def find(self, label: str) -> _Grant | None:
-        """Return the rule that applies to a label: its exact rule, or the longest prefix rule."""
+        """Return the rule that applies to the resource name `label`, or None if no rule matches.
+
+        An exact match takes precedence. Otherwise, the rule with the longest matching prefix
+        applies.
+        """
         found = self._exact.get(label)
         if found is None:
             prefixes, size = self._prefixes, len(label)
@@ -157,7 +164,10 @@ class _Table:
         return covering
 
     def reach(self) -> list[tuple[str, str | None]]:
-        """Return sorted, disjoint ranges that cover every label that some rule makes readable."""
+        """Return sorted, disjoint ranges that cover every resource name that a rule makes readable.
+
+        Each range is (start, exclusive end), and an end of None means no upper bound.
+        """
         found: list[tuple[str, str | None]] = []
         readable = [(label, prefix_end(label)) for label in self._granting(self._prefixes)]
         # A key has no NUL after its first character, so this is the smallest string above the
@@ -208,7 +218,10 @@ class Authorizer:
         self._reach: list[tuple[str, str | None]] | None = None
 
     def allows_key(self, key: str, level: int) -> bool:
-        """Return whether a level is granted on a key; a faster form of `decide`."""
+        """Return whether the policies grant at least the access level `level` on a key.
+
+        This method is faster than `decide`, but does not report the reason.
+        """
         granted = self._levels.get(key)
         if granted is None:
             found = self._keys.find(key)
@@ -220,10 +233,13 @@ class Authorizer:
         return granted >= level
 
     def reach(self, start: str, end: str | None) -> list[tuple[str, str | None]]:
-        """Return the sorted subranges of a range that may contain readable keys.
+        """Return the sorted subranges of [`start`, `end`) in which the policies may allow reads.
 
-        The subranges may also contain unreadable keys. Scanning only the subranges makes the cost
-        of a read depend on the keys that the actor may read, not on the size of the store.
+        An end of None means no upper bound.
+
+        The subranges contain every readable key of the range, but may also contain unreadable keys.
+        Scanning only the subranges makes the cost of a read depend on the keys that the actor may
+        read, not on the size of the store.
 
         Complexity: O(rules) the first time, then O(subranges + log rules).
         """
@@ -243,22 +259,26 @@ class Authorizer:
         return found
 
     def allows_range(self, start: str, end: str | None, level: int) -> bool:
-        """Return whether a level is granted on every key of a range, like `decide_range`."""
+        """Return whether the access level `level` is granted on every key in [`start`, `end`).
+
+        An `end` of None means no upper bound. Unlike `decide_range`, this method does not report
+        the reason.
+        """
         found = self._keys.find_range(start, end, level)
         return (self._default if found is None else found[0]) >= level
 
     def filter_keys(self, keys: Iterable[str], level: int = _READ) -> list[str]:
-        """Return the keys on which a level is granted, in their original order."""
+        """Return the keys on which the access level `level` is granted, in their original order."""
         allows = self.allows_key
         return [key for key in keys if allows(key, level)]
 
     def decide(self, resource: str, label: str, level: Level) -> Decision:
-        """Return whether a level is granted on one label, with the reason.
+        """Return a `Decision` on whether the access level `level` is granted on one resource.
 
         Args:
-            resource: One of `RESOURCES`.
-            label: The resource's name; empty for resources without labels.
-            level: The requested level; at least `READ`.
+            resource: The resource type, such as `key`; one of `RESOURCES`.
+            label: The resource's name; empty for resource types without names, such as `operator`.
+            level: The requested access level: `READ`, `LIST` or `WRITE`.
 
         Raises:
             ValueError: There is no such resource.
@@ -271,17 +291,17 @@ class Authorizer:
         return self._decision(found, resource, label, level)
 
     def decide_range(self, start: str, end: str | None, level: Level) -> Decision:
-        """Return whether a level is granted on every key of a range, with the reason.
+        """Return a `Decision` on whether the access level `level` is granted on a whole key range.
 
         The longest prefix rule that covers the whole range must grant the level; if there is no
         such rule, the default policy must grant the level. In addition, access is denied if any
-        rule within the range grants a lower level, even if that rule's key does not exist. Exact
-        rules alone never grant access to a range.
+        rule within the range grants a lower level, even if that rule's key does not exist. Rules
+        for single keys can deny access to a range, but can never grant access to a range.
 
         Args:
             start: The first key of the range.
             end: The exclusive end of the range, or None for no upper bound.
-            level: The requested level; at least `READ`.
+            level: The requested access level: `READ`, `LIST` or `WRITE`.
 
         Source: Consul acl/policy_authorizer.go KeyWritePrefix.
         """
@@ -308,7 +328,8 @@ class Authorizer:
 def _merge(policies: Iterable[Policy]) -> dict[tuple[str, bool], dict[str, _Grant]]:
     """Merge the policies' rules, keeping the rule with the highest precedence for each label.
 
-    The result is grouped by resource, and exact rules are separate from prefix rules.
+    The result maps (resource type, whether the rules are prefix rules) to a dict of the winning
+    rules by label (resource name or prefix).
     """
     merged: dict[tuple[str, bool], dict[str, _Grant]] = {}
 

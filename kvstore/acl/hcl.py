@@ -5,11 +5,12 @@ A block may have labels (`key "web/" { ... }`). This module parses syntax only a
 interpret names.
 
 Within a string, everything between `${` and its closing brace is kept unchanged, including quotes
-and newlines, because shells and other programs interpret that text. `%{` has no special meaning.
+and newlines, because that text is meant for another program, such as a shell. `%{` has no special
+meaning.
 
-The parser differs from HashiCorp's parser in two ways. This parser also accepts comments in JSON
-and the escape `\/`. It rejects text after a JSON object and a missing final brace, which
-HashiCorp's parser ignores.
+This parser differs from HashiCorp's parser in two ways. It additionally accepts comments in JSON
+and the escape `\/`. It rejects two errors that HashiCorp's parser ignores: text after a JSON
+object, and a missing final brace.
 
 Applications put this parser's error messages into replicated results, which must be equal on
 servers of different releases. The wording of those messages therefore must not change.
@@ -61,7 +62,7 @@ _DIGITS_MAX: Final = 40
 
 @frozen
 class Item:
-    """A name, its value, and the offset of the item in the document."""
+    """A named value in an HCL or JSON document, with the character offset at which it begins."""
 
     name: str
     value: Value
@@ -73,10 +74,10 @@ Value: TypeAlias = "str | int | float | list[Value] | tuple[Item, ...] | None"
 
 
 class Reader:
-    """Parses one document.
+    """A parser for one HCL or JSON document.
 
     Args:
-        text: HCL, or JSON if it begins with a brace.
+        text: The document. It is parsed as JSON if it begins with `{`, and as HCL otherwise.
         depth_max: The maximum nesting depth of objects and lists.
     """
 
@@ -129,7 +130,10 @@ class Reader:
             raise self.error(f"{mark!r} is missing")
 
     def _take(self, pattern: re.Pattern[str]) -> re.Match[str] | None:
-        """Match a pattern at the current offset, and skip the match and any space after it."""
+        """Match `pattern` at the current offset; return the match, or None.
+
+        After a match, advance past the matched text and any whitespace or comments that follow.
+        """
         match = pattern.match(self._text, self._offset)
         if match is not None:
             self._offset = match.end()
@@ -145,13 +149,16 @@ class Reader:
             self._accept(",")
 
     def _member(self, depth: int) -> Item:
-        """Read `"name": value`."""
+        """Parse one member of a JSON object: `"name": value`."""
         offset, name = self._offset, self._string()
         self._expect(":")
         return Item(name, self._value(depth), offset)
 
     def _item(self, depth: int) -> Item:
-        """Read `name = value`, or `name "label" ... { ... }`, which becomes nested objects."""
+        """Parse one HCL item: `name = value`, or a block `name "label" ... { ... }`.
+
+        Each label of a block adds one level of nesting, as in `name { label { ... } }`.
+        """
         offset, name = self._offset, self._name()
         labels = []
         while self._offset < len(self._text) and not self._at("=") and not self._at("{"):

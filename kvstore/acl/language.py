@@ -1,8 +1,9 @@
 """A parser for access control rules written in HCL or JSON.
 
-The parser reads both generations of the language: the syntax of Consul 1.4 and later, and the
-legacy syntax (2014 to Consul 1.11). In the legacy syntax, every rule with a label covers a prefix.
-Input is limited in size and depth, and every error includes its line number.
+The parser reads two versions of Consul's ACL rule language: the syntax of Consul 1.4 and later, and
+the legacy syntax (2014 to Consul 1.11). In the legacy syntax, a rule such as `key "web/"` always
+covers every name that begins with the quoted string. Input is limited in size and depth, and every
+error includes its line number.
 
 Unlike Consul, this parser rejects unknown names and fields. Consul ignores them, so a misspelt rule
 in Consul silently grants too much or too little access.
@@ -32,15 +33,17 @@ _LEVELS: Final = {level.name.lower(): level for level in Level}
 
 
 def parse_rules(text: str, *, legacy: bool = False) -> tuple[Rule, ...]:
-    r"""Parse rules, and return them in their original order.
+    r"""Parse access control rules in Consul's syntax, and return them in document order.
 
     Args:
-        text: HCL, or JSON if it begins with a brace; at most `TEXT_LENGTH_MAX` characters.
+        text: The rules, in at most `TEXT_LENGTH_MAX` characters. The text is parsed as JSON if it
+            begins with `{`, and as HCL otherwise.
         legacy: Whether to use the syntax from before Consul 1.4. In that syntax, `key "web/"` is a
-            prefix rule, and only the last of several rules for a label applies.
+            prefix rule, and if several rules have the same resource type and prefix, only the last
+            one applies.
 
     Raises:
-        RulesError: The text is neither HCL nor JSON, or contains an unknown rule name.
+        RulesError: The text is neither HCL nor JSON, exceeds a limit, or contains an invalid rule.
 
     >>> [str(rule) for rule in parse_rules('key_prefix "web/" { policy = "read" }')]
     ['key_prefix "web/" { policy = "read" }']
@@ -60,7 +63,8 @@ def parse_rules(text: str, *, legacy: bool = False) -> tuple[Rule, ...]:
 def read_items(text: str, depth_max: int = DEPTH_MAX) -> tuple[Item, ...]:
     """Parse a document into names and values, without interpreting them as rules.
 
-    Use this function to parse a rule language other than the store's.
+    Use this function for HCL or JSON documents that `parse_rules` does not accept, such as policies
+    with other rule types.
 
     Raises:
         RulesError: The text is neither HCL nor JSON.
@@ -72,7 +76,9 @@ def read_items(text: str, depth_max: int = DEPTH_MAX) -> tuple[Item, ...]:
 
 
 def fields(value: Value) -> tuple[Item, ...] | None:
-    """Return the items of an object, or of all objects in a list; None for any other value.
+    """Return the items (name-value pairs) of a parsed HCL or JSON object.
+
+    For a list of objects, return the items of all the objects. For any other value, return None.
 
     >>> [item.name for item in fields(read_items('a = [{ b = 1 }, { c = 2 }]')[0].value)]
     ['b', 'c']
@@ -85,7 +91,10 @@ def fields(value: Value) -> tuple[Item, ...] | None:
 
 
 def _rules(reader: Reader, items: tuple[Item, ...], *, legacy: bool) -> Iterator[Rule]:
-    """Yield the rules of a document's items; raise RulesError if they exceed `RULES_MAX`."""
+    """Convert the top-level items of a parsed document to access control rules, and yield them.
+
+    Raise `RulesError` if a rule is invalid or if there are more than `RULES_MAX` rules.
+    """
     known = _LEGACY if legacy else _CURRENT
     count = 0
     for item in items:

@@ -1,8 +1,9 @@
 """Legacy ACLs (2014 to Consul 1.11), in which the ID of an ACL entry is also its secret.
 
-This module converts such an entry to a token of the current model. Each `key "web/"` becomes a
-prefix rule. For a `client` entry, the entry's rules apply, and the default policy applies where no
-rule matches. A `management` entry has all permissions.
+This module converts a legacy ACL entry to a `Token`. A legacy rule such as `key "web/"` becomes a
+prefix rule (`key_prefix "web/"`). If the ACL entry has the type `client`, the entry's rules apply,
+and the default policy applies where no rule matches. An ACL entry of the type `management` has all
+permissions.
 
 Source: Consul agent/consul/acl_endpoint_legacy.go, acl/policy.go parseLegacy,
 agent/structs/acl_legacy.go (Convert).
@@ -15,11 +16,11 @@ from typing import Final
 from kvstore.acl.language import parse_rules
 from kvstore.acl.rules import ANONYMOUS, Token
 
-#: Names of built-in policies, which cannot be the ID of an entry.
+#: Names of built-in policies, which cannot be the ID of a legacy ACL entry.
 ROOTS: Final = frozenset({"allow", "deny", "manage"})
 CLIENT: Final = "client"
 MANAGEMENT: Final = "management"
-#: The ID of the entry for clients without a token.
+#: The ID of the legacy ACL entry for clients without a token.
 ANONYMOUS_ID: Final = "anonymous"
 
 
@@ -35,7 +36,8 @@ def legacy_token(
         id: The entry's ID, which is also its secret; `anonymous` for clients without a token.
         name: A human-readable description.
         type: `client` or `management`.
-        rules: Rules in the legacy syntax. A management entry's rules are validated and ignored.
+        rules: Rules in the legacy syntax. If `type` is `management`, the rules are validated but
+            have no effect.
 
     Raises:
         ValueError: The ID is empty or is the name of a built-in policy, or the type is unknown.

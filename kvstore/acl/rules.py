@@ -1,11 +1,11 @@
-"""The parts of access control: levels, rules, policies, roles and tokens, as plain values.
+"""Access levels, access control rules, policies, roles and tokens, as plain values.
 
 This module defines only these values, their limits and their validation. language.py parses rules,
 and authorizer.py combines rules.
 
-Source: Consul 1.4 and later (acl/policy.go, agent/structs/acl.go). Consul's names are kept,
-including resources that a key-value store does not have, so that existing Consul policies can be
-used unchanged.
+Source: Consul 1.4 and later (acl/policy.go, agent/structs/acl.go). This module accepts all of
+Consul's resource types, even those that the store does not use (such as `service`), so that
+existing Consul policies can be used unchanged.
 """
 
 from __future__ import annotations
@@ -41,18 +41,22 @@ class Level(IntEnum):
 
 #: Resources whose rules have a label, each in an exact form and in a `_prefix` form.
 LABELLED: Final = ("key", "service", "session", "event", "node", "agent", "query", "identity")
-#: Resources whose rules have no label, so that a policy needs only one rule for each.
+#: Resources whose rules have no label, such as `operator = "read"`.
 UNLABELLED: Final = ("acl", "operator", "keyring", "mesh", "peering")
 
 _WORDS: Final = {level: level.name.lower() for level in Level}
 
 
 def check_text(name: str, value: str, size_max: int, *, empty: bool = True) -> None:
-    """Raise if a string is too long, cannot be encoded, or is empty while `empty` is false.
+    """Check that `value` is a string of at most `size_max` bytes in UTF-8.
+
+    An empty string is accepted only if `empty` is true. Error messages refer to the value as
+    `name`.
 
     Raises:
         TypeError: `value` is not a `str`.
-        ValueError: `value` violates a limit; a lone surrogate raises a `UnicodeEncodeError`.
+        ValueError: `value` is too long, is empty although `empty` is false, or contains a lone
+            surrogate (raised as the subclass `UnicodeEncodeError`).
     """
     # An instance of a subclass of `str` cannot be written to a snapshot.
     if type(value) is not str:
@@ -98,20 +102,23 @@ def _check_rules(
 
 @frozen
 class Rule:
-    """A rule that grants an access level on a label, or on all labels with a given prefix.
+    """A rule that sets the access level for one named resource, or for all names with a prefix.
 
     Attributes:
-        resource: One of `LABELLED` or `UNLABELLED`.
+        resource: The resource type, such as `key` or `operator`; a member of `LABELLED` or
+            `UNLABELLED`.
         label: The name of the resource, such as a key or a node name, of at most `LABEL_SIZE_MAX`
-            bytes. It is empty for resources without labels.
+            bytes. The label is empty for resource types without names, such as `operator`.
         level: The access level. `LIST` is valid only for keys.
-        prefix: Whether the rule covers every label that begins with `label`.
+        prefix: Whether the rule covers every resource whose name begins with `label`.
         intentions: For a `service` rule, the access level on the service's intentions (Consul's
-            rules for connections between services). None derives this access level from `level`.
+            rules for connections between services). If None, intentions are readable when `level`
+            is `READ` or `WRITE`, and denied otherwise.
 
     Raises:
         TypeError: A field has the wrong type.
-        ValueError: The fields conflict.
+        ValueError: The resource type or a level is unknown, the label is too long, or a field is
+            not valid for the resource type.
 
     >>> str(Rule("key", "web/", Level.READ, prefix=True))
     'key_prefix "web/" { policy = "read" }'
@@ -158,7 +165,7 @@ class Rule:
 
 
 def quote(text: str) -> str:
-    r"""Quote a string for the rule language, identically on every version of Python.
+    r"""Return `text` as a quoted HCL string literal, identically on every Python version.
 
     >>> print(quote('a"b\n'))
     "a\"b\u000a"
@@ -185,8 +192,8 @@ class Policy:
     Attributes:
         name: The name that tokens, roles and decisions use for the policy; 1 to `NAME_SIZE_MAX`
             bytes.
-        rules: At most `RULES_MAX` rules. Several rules for the same label are merged as if they
-            came from different policies (see `kvstore.acl.authorizer`).
+        rules: At most `RULES_MAX` rules. If several rules have the same resource type, label and
+            `prefix` flag, the precedence from highest to lowest is deny, write, list, read.
         description: A human-readable description.
     """
 
@@ -212,20 +219,23 @@ class Role:
 
 @frozen
 class Token:
-    """An actor and its permissions: policies, roles and inline rules.
+    """An ACL token, which identifies a caller and lists the caller's policies, roles and rules.
 
     Attributes:
-        accessor: The public ID, which commands specify as their actor; 1 to `NAME_SIZE_MAX` bytes.
+        accessor: The token's public ID, which is passed as `actor` to `Store.apply` and
+            `Store.query`; 1 to `NAME_SIZE_MAX` bytes.
         secret: The string with which a client authenticates, or a digest of that string; "" if the
             token has no secret. The secret is stored in the store's state and in its snapshots.
         policies: Names of policies, at most `LINKS_MAX`. The name of a policy that does not exist
             has no effect.
-        roles: Names of roles, with the same limit and behaviour as `policies`.
+        roles: Names of roles, at most `LINKS_MAX`. The name of a role that does not exist has no
+            effect.
         rules: Rules that are attached directly to the token instead of to a policy, as in Consul
             before 1.4.
         management: Whether everything is granted regardless of rules, like the `management` token
             type before Consul 1.4.
-        expires: Logical time in milliseconds at which the token expires, or None.
+        expires: The store's logical time, in milliseconds, at which the token expires; None if the
+            token never expires.
         description: A human-readable description.
     """
 

@@ -1,7 +1,8 @@
-"""The implementation of each command: its effect on the state, and its refusals.
+"""The implementation of each command: its effect on the store, and the errors that it returns.
 
 - fields: validation of the fields of commands;
-- mistakes: exceptions for wrong types in local commands, which are applied without a log index;
+- mistakes: the exceptions raised when a command that is applied without a log index has a field of
+  the wrong type;
 - operations, reading, checks: writes, reads and comparisons;
 - answers: size limits on results;
 - transactions, draft: atomic execution of several operations;

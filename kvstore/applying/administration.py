@@ -1,4 +1,4 @@
-"""The commands on the store as a whole: time, history, quotas, permissions, configuration."""
+"""Administrative commands: clock rebasing, compaction, quotas, ACLs and configuration."""
 
 from __future__ import annotations
 
@@ -50,7 +50,11 @@ def unknown(_state: State, command: Unknown) -> Refusal:
 
 
 def rebase(state: State, _command: Rebase) -> RebaseOk | Refusal:
-    """Set the clock offset so that logical time continues with a new proposer's clock."""
+    """Set the clock offset so that the command's `now` maps to the current logical time.
+
+    Logical time is the proposer's `now` plus this offset. Logical time therefore does not jump when
+    a new leader has a different clock.
+    """
     if state.now is None:
         return Malformed("now", "is missing")
     state.offset = state.clock - state.now
@@ -58,7 +62,7 @@ def rebase(state: State, _command: Rebase) -> RebaseOk | Refusal:
 
 
 def compact(state: State, command: Compact) -> CompactOk | Refusal:
-    """Discard the history below a revision."""
+    """Discard the history that is older than `command.revision`."""
     refusal = first_refusal(number_fault("revision", command.revision), state.denied("compact", ""))
     if refusal is not None:
         return refusal
@@ -95,7 +99,7 @@ def set_quota(state: State, command: SetQuota) -> Ok | Refusal:
 
 
 def drop_quota(state: State, command: DropQuota) -> Ok | Refusal:
-    """Remove a quota."""
+    """Remove the quota on a key prefix, if there is one."""
     refusal = text_fault("prefix", command.prefix, KEY_SIZE_LIMIT)
     if refusal is not None or (refusal := state.denied("drop_quota", "")) is not None:
         return refusal
@@ -108,17 +112,17 @@ def drop_quota(state: State, command: DropQuota) -> Ok | Refusal:
 
 
 def set_policy(state: State, command: SetPolicy) -> Ok | Refusal:
-    """Write a policy."""
+    """Create or replace an ACL policy."""
     return _set(state, "policy", command.policy, Policy, state.acl.set_policy)
 
 
 def set_role(state: State, command: SetRole) -> Ok | Refusal:
-    """Write a role."""
+    """Create or replace an ACL role."""
     return _set(state, "role", command.role, Role, state.acl.set_role)
 
 
 def set_token(state: State, command: SetToken) -> Ok | Refusal:
-    """Write a token."""
+    """Create or replace an ACL token."""
     return _set(state, "token", command.token, Token, state.acl.set_token)
 
 
@@ -143,7 +147,7 @@ def _set(
     """Store a policy, role or token by calling `write`, or return a refusal.
 
     The command is refused if `value` has the wrong type, the actor lacks permission, or
-    `Acl.problem` reports a conflict.
+    `Acl.problem` reports a reserved name, a missing policy or role, or a duplicate secret.
     """
     if type(value) is not wanted:
         return Malformed(field, f"must be a {wanted.__name__}")

@@ -2,7 +2,7 @@
 
 A command of a few bytes can request a result that is many times the size of the store. A program
 that sends results to clients should set a size limit (`answer_max` of `Store.apply` and
-`Store.query`). The store stops collecting results at that size.
+`Store.query`). If a result exceeds the limit, the store returns `AnswerTooLarge` instead.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ def answer_size(result: Result, limit: int) -> int:
     """Return a lower bound on the encoded size of a result, in bytes.
 
     Counting stops as soon as the size exceeds `limit`. This function returns 0 for a transaction's
-    result, because a transaction checks the size of its results while it collects them.
+    result, because a transaction checks the size of each operation's result as the operation runs.
     """
     records: Iterable[Record | None]
     if type(result) is PutOk:
@@ -73,9 +73,10 @@ def answer_size(result: Result, limit: int) -> int:
 def within(result: Result, answer_max: int) -> Result:
     """Return `result` if its size is at most `answer_max` bytes; otherwise `AnswerTooLarge`.
 
-    An oversized refusal is shortened instead, because the client must learn that the command
-    failed. A `TxnFailed` is truncated to its first errors. Any other refusal is replaced by a
-    `TooLarge` that contains the `code` of the original refusal.
+    An oversized refusal (error result) is shortened rather than replaced by `AnswerTooLarge`,
+    because the client must learn that the command failed. A `TxnFailed` is truncated to its first
+    errors. Any other refusal is replaced by a `TooLarge` that contains the `code` of the original
+    refusal.
     """
     if not isinstance(result, Refusal):
         fits = answer_size(result, answer_max) <= answer_max
@@ -86,7 +87,11 @@ def within(result: Result, answer_max: int) -> Result:
 
 
 def _first_errors(errors: tuple[TxnError, ...], limit: int) -> tuple[TxnError, ...]:
-    """Return the leading errors that fit in `limit`; the first error is always included."""
+    """Return as many of the leading errors as fit in `limit` bytes when encoded.
+
+    The first error is always included; if it does not fit, its refusal may be replaced by
+    `TooLarge`.
+    """
     size = _MESSAGE_SIZE
     for place, error in enumerate(errors):
         size += _size_at_most(error)
@@ -97,7 +102,10 @@ def _first_errors(errors: tuple[TxnError, ...], limit: int) -> tuple[TxnError, .
 
 
 def _short(refusal: Refusal, limit: int) -> Refusal:
-    """Return the refusal if it fits in `limit`, or else a `TooLarge` that names its code."""
+    """Return `refusal` if its encoding fits in `limit` bytes.
+
+    Otherwise, return a `TooLarge` that contains the error code of `refusal`.
+    """
     size = _MESSAGE_SIZE + _size_at_most(refusal)
     return refusal if size <= limit else TooLarge(f"refusal {refusal.code!r}", size, limit)
 

@@ -1,4 +1,4 @@
-"""Checks: comparisons of the fields of keys with expected values.
+"""The `Check` operation, which compares a key's value or metadata with an expected value.
 
 Source: etcd server/etcdserver/txn (applyCompare), including its rules for absent keys.
 """
@@ -57,7 +57,7 @@ _OPERANDS: Final[dict[str, type]] = {
 
 
 def check(writer: Writer, command: Check) -> CheckOk | Refusal:
-    """Run a `Check`: compare a field of one key, or of all selected keys, with the operand."""
+    """Compare the value or metadata of a key, or of each key in a range, with `command.operand`."""
     state = writer.state
     if (refusal := _comparison_fault(command)) is not None:
         return refusal

@@ -1,4 +1,4 @@
-"""The draft: a transaction's uncommitted writes.
+"""`Draft`, which tracks a transaction's uncommitted writes so that they can be rolled back.
 
 Operations modify the state in place, so that later operations see their effects, and the draft
 saves each key's original record. A commit records one change for each modified key, and a rollback
@@ -36,7 +36,9 @@ _NOT_YET = -1
 
 
 class Draft:
-    """Uncommitted changes to a state; finish with `commit` or `roll_back`.
+    """A transaction's uncommitted writes, which are made in place in the store's state.
+
+    The caller must finish the transaction by calling `commit` or `roll_back`.
 
     Attributes:
         state: The state, including the draft's writes so far.
@@ -58,7 +60,7 @@ class Draft:
     def update(
         self, old: Record, value: bytes, flags: int, lock_and_ttl: LockAndTtl | None, cause: int
     ) -> Record:
-        """Replace a key's contents, and return its new record."""
+        """Replace the value, flags, lock and TTL of the key in `old`; return its new record."""
         index = self.state.index
         # A key's version increases once per revision, regardless of the number of writes.
         version = old[VERSION] if old[MOD_REVISION] == index else old[VERSION] + 1
@@ -72,7 +74,7 @@ class Draft:
     def create(
         self, key: str, value: bytes, flags: int, lock_and_ttl: LockAndTtl | None, cause: int
     ) -> Record:
-        """Add a key that is absent, and return its record."""
+        """Create a key that does not exist yet, and return the key's record."""
         index = self.state.index
         new = (key, value, flags, index, index, 1, lock_and_ttl, _NOT_YET, NO_DIRECTORY)
         self._note(key, None, cause)
@@ -88,13 +90,16 @@ class Draft:
         self.state.tree.keys.remove(key)
 
     def rearm(self, key: str, ttl: int) -> int:
-        """Restart a key's TTL when the draft is committed; return the new deadline."""
+        """Schedule a restart of the key's TTL (`ttl` milliseconds) for the commit.
+
+        Return the new expiry time, in milliseconds of logical time.
+        """
         expires = min(self.state.clock + ttl, INTEGER_MAX)
         self._rearmed[key] = expires
         return expires
 
     def expires(self, record: Record) -> int | None:
-        """Return the time at which a key expires, or None if the key has no TTL.
+        """Return a key's expiry time in milliseconds of logical time, or None if it has no TTL.
 
         `record` must be the key's current record, not a record from the history.
         """
@@ -103,17 +108,23 @@ class Draft:
         return self._rearmed.get(record[KEY]) or self.state.expires(record)
 
     def put_sequence(self, directory: str, number: int) -> None:
-        """Set a directory's next sequence number; 0 removes the directory's counter."""
+        """Set the number for the next sequential key in `directory`; 0 removes the counter."""
         sequences = self.state.sequences
         self._numbers.setdefault(directory, sequences.table.get(directory, 0))
         sequences.put(directory, number)
 
     def over_limit(self, _moves: Sequence[Move], /) -> Refusal | None:
-        """Return None, because `commit` checks the limits once for the whole draft."""
+        """Return None without checking quotas or the limit on keys per session.
+
+        `commit` checks those limits once for the whole transaction.
+        """
         return None
 
     def past(self, key: str, revision: int) -> Record | None:
-        """Return a key's record at `revision`, ignoring the draft's uncommitted writes."""
+        """Return a key's record at `revision`, or None if the key did not exist at that revision.
+
+        The transaction's uncommitted writes are ignored.
+        """
         tree = self.state.tree
         if key not in self._before:
             return tree.past(key, revision)
@@ -122,7 +133,10 @@ class Draft:
         return tree.history.past(before, link, revision)
 
     def past_between(self, low: str, high: str | None, revision: int) -> list[Record]:
-        """Return a range's records at `revision` in key order, ignoring the draft's writes."""
+        """Return the records of the keys in [`low`, `high`) as of `revision`, in key order.
+
+        A `high` of None means no upper bound. The transaction's uncommitted writes are ignored.
+        """
         tree = self.state.tree
         low = first_of(low)
         written = [key for key in self._before if key >= low and (high is None or key < high)]
@@ -131,9 +145,10 @@ class Draft:
         return [record for record in found if record is not None]
 
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
-        """Return (key, deletion revision) for each key in a range deleted after `since`.
+        """Return (key, deletion revision) for the keys that were deleted after revision `since`.
 
-        The pairs are in key order.
+        Only keys in [`low`, `high`) that are still absent are included, in key order. The result
+        includes the transaction's uncommitted deletions.
         """
         state = self.state
         records = state.tree.records
@@ -147,7 +162,7 @@ class Draft:
         return sorted(found.items())
 
     def is_now(self, revision: int) -> bool:
-        """Return whether a read at `revision` sees the current state, including draft writes."""
+        """Return whether a read at `revision` sees the current state, with uncommitted writes."""
         if self._before:
             return revision == self.state.index
         return revision >= self.state.tree.revision
@@ -155,8 +170,9 @@ class Draft:
     def index_to_wait(self, index: int) -> int:
         """Return the index that a read reports for use in a later blocking query.
 
-        The result is `State.newest` if the draft has any writes, and `State.index_to_wait(index)`
-        otherwise.
+        If the transaction has written any key, the result is the store's newest revision.
+        Otherwise, the result is `index`, except that 0 ("do not block") becomes 1 once the store
+        has a revision.
         """
         return self.state.newest if self._before else self.state.index_to_wait(index)
 
@@ -167,7 +183,11 @@ class Draft:
     # --- commit and rollback
 
     def commit(self) -> Refusal | None:
-        """Commit the draft. If it exceeds a limit, roll it back and return the refusal instead."""
+        """Commit the transaction's writes, and return None.
+
+        If the writes exceed a quota or the limit on keys per session, roll them back and return a
+        refusal instead.
+        """
         state = self.state
         tree = state.tree
         records = tree.records
@@ -219,11 +239,12 @@ class Draft:
         self._causes[key] = cause
 
     def _is_same(self, key: str, before: Record, after: Record) -> bool:
-        """Return whether the draft left a key unchanged, so that no change has to be recorded.
+        """Return whether the transaction left a key unchanged, so no change needs recording.
 
-        If `Config.counted_from` is set, the result is always False. In that mode, the client
-        receives the transaction's new revision number. Recording a change prevents a later command
-        from receiving the same number.
+        The result is always False for a key that was passed to `force`. The result is also always
+        False if revisions are consecutive (`Config.counted_from` is set), because the client is
+        told the transaction's revision number, and a later command would reuse that number unless a
+        change is recorded.
         """
         return not (self.state.counted_from or key in self._forced) and (
             before[CREATE_REVISION] == after[CREATE_REVISION]
@@ -234,7 +255,7 @@ class Draft:
 
 
 Writer: TypeAlias = State | Draft
-"""The target of an operation's reads and writes: the state itself, or a draft of it."""
+"""The object that an operation reads and writes: the `State`, or a `Draft` in a transaction."""
 
 
 def entry_of(writer: Writer, record: Record | None) -> Entry | None:
@@ -243,7 +264,7 @@ def entry_of(writer: Writer, record: Record | None) -> Entry | None:
 
 
 def expiries(writer: Writer, records: Iterable[Record]) -> tuple[tuple[str, int], ...]:
-    """Return the keys that have a TTL, each with its expiry time."""
+    """Return (key, expiry time in milliseconds) for each of the records that has a TTL."""
     found = []
     for record in records:
         if record[LOCK_AND_TTL] is not None and (expires := writer.expires(record)) is not None:

@@ -1,4 +1,4 @@
-"""Validation of the fields of commands; a refusal names the invalid field.
+"""Validation of command fields. Each check returns an error result that names the invalid field.
 
 A log may contain invalid commands, so every replica runs these checks when it applies a command,
 before any other check.
@@ -71,7 +71,11 @@ def key_fault(key: object, limit: int = KEY_SIZE_LIMIT) -> Refusal | None:
 
 
 def new_key_fault(key: object, config: Config) -> Refusal | None:
-    """Return a refusal unless `key` is valid as a new key."""
+    """Return a refusal unless a key with the name `key` may be created.
+
+    The key must be valid and have at most `config.key_size_max` bytes. A hidden key (one that
+    begins with NUL) must also contain the directory separator.
+    """
     fault = key_fault(key, config.key_size_max)
     if fault is None and str(key)[0] == HIDDEN and config.separator not in str(key):
         # Watches of the whole store recognise hidden keys by their directory.
@@ -100,7 +104,7 @@ def number_fault(
 
 
 def written(number: int) -> str:
-    """Format a number as a string, or describe its size if it is too large to format.
+    """Format a number as a string, or give only its bit length if that exceeds 128.
 
     >>> written(-7), written(10**5000)
     ('-7', 'a number of 16610 bits')
@@ -153,7 +157,8 @@ def selection(prefix: str | None, start: str | None, end: str | None) -> Bounds 
 
     If the arguments are invalid, return a refusal.
 
-    If `end` is less than or equal to `start`, the range is valid and empty.
+    The range is (first key, exclusive end), and an end of None means no upper bound. If `end` is
+    less than or equal to `start`, the range is valid and empty.
     """
     if prefix is not None:
         if start is not None or end is not None:

@@ -1,9 +1,9 @@
 """Handling of TTLs that a program sets before it has passed any `now` to the store.
 
-A new store's logical time is 0, and such a TTL counts from 0. That is correct for a test whose
-virtual clock starts at 0. With a real clock, the first `Tick` would expire the key immediately, so
-this module emits a warning and restarts the TTL when the first `now` arrives. Commands that come
-with a log index are not affected, so replicas stay identical.
+A new store's logical time is 0, so a TTL that is set before the first `now` starts at time 0. That
+is correct for a test whose virtual clock starts at 0. With a real clock, the first `Tick` would
+expire the key immediately, so this module emits a warning and restarts the TTL when the first `now`
+arrives. Commands that come with a log index are not affected, so replicas stay identical.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from warnings import warn
 from kvstore.commands import Command, Rebase
 from kvstore.state.state import State
 
-#: Values of `now` from this one (September 2001) on are treated as Unix time in milliseconds.
+#: A `now` of at least this value (September 2001) is treated as Unix time in milliseconds.
 UNIX_TIME_MIN: Final = 10**12
 
 
@@ -25,7 +25,11 @@ class FirstTime:
         self._has_warned = False
 
     def check(self, state: State) -> None:
-        """Warn, once, if a local command (one without a log index) has set a TTL."""
+        """Emit a `RuntimeWarning`, at most once, if any key or session has a TTL.
+
+        Call this method after applying a command without a log index, while the store has not yet
+        received any `now`.
+        """
         if not self._has_warned and (state.deadlines.table or state.sessions.deadlines.table):
             self._has_warned = True
             warn(
@@ -36,10 +40,11 @@ class FirstTime:
             )
 
     def arrive(self, state: State, command: Command, now: int) -> None:
-        """Handle the first command that has a `now`.
+        """Handle the first command that is applied with a timestamp (`now`, in milliseconds).
 
         If `check` has warned and `now` is large enough to be a Unix timestamp, restart the existing
-        TTLs from `now`. A `Rebase` command restarts no TTL.
+        TTLs from `now`. If the command is a `Rebase`, the TTLs are not restarted, because `Rebase`
+        does not advance logical time.
         """
         if self._has_warned and now >= UNIX_TIME_MIN and type(command) is not Rebase:
             for deadlines in (state.deadlines, state.sessions.deadlines):

@@ -1,9 +1,9 @@
 """Exceptions for a program that passes a field or an argument of the wrong type.
 
-A command from a log gets a refusal instead of an exception, because a log may contain invalid
-commands. A local command (one applied without a log index) raises, because the program might ignore
-a refusal and silently lose a write. The valid types of a field come from its annotation in
-`kvstore.commands`.
+For a command from a replicated log, the store returns a refusal (an error result) and does not
+raise, because a log may contain invalid commands. For a command that is applied without a log
+index, the store raises `TypeError`, because the program might ignore a refusal and silently lose a
+write. The valid types of a field come from its annotation in `kvstore.commands`.
 """
 
 from __future__ import annotations
@@ -56,13 +56,16 @@ def check_text(name: str, text: object) -> None:
 
 
 def check_actor(actor: object) -> None:
-    """Raise TypeError if an actor is neither an accessor ID nor None."""
+    """Raise TypeError unless `actor` (the accessor ID of a token) is a string or None."""
     if actor is not None and type(actor) is not str:
         raise TypeError(f"actor must be a string or None, not {type(actor).__name__}")
 
 
 def time_error(now: object) -> Exception:
-    """Return the error for a proposer's time that has the wrong type or is out of range."""
+    """Return the exception for an invalid `now` timestamp.
+
+    The exception is a `TypeError` if `now` is not an integer, and otherwise a `ValueError`.
+    """
     if type(now) is not int:
         return TypeError(f"now must be an integer number of milliseconds, not {type(now).__name__}")
     return ValueError(f"now must be from 0 to 2**62, not {now}")
@@ -84,7 +87,10 @@ def _types(hint: Any) -> list[type]:
 
 
 def _fits(value: object, hint: Any) -> bool:
-    """Return whether an item of a tuple field (a single value or a pair) matches `hint`."""
+    """Return whether `value`, an element of a command's tuple field, matches the type `hint`.
+
+    If the element is itself a tuple, the types of its items must match too.
+    """
     if type(value) not in _types(hint):
         return False
     kinds = get_args(hint)

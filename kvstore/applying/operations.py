@@ -128,7 +128,7 @@ def put(writer: Writer, command: Put) -> PutOk | Refusal:  # noqa: C901 (one pat
 
 
 def create(writer: Writer, command: Create) -> PutOk | Refusal:
-    """Write a key that is absent."""
+    """Create a key, optionally with a sequence number; return `Exists` if the key exists."""
     state = writer.state
     config = state.config
     key, number = command.key, 0
@@ -182,7 +182,7 @@ def delete(writer: Writer, command: Delete) -> DeleteOk | Refusal:
 
 
 def delete_range(writer: Writer, command: DeleteRange) -> DeleteOk | Refusal:
-    """Delete the keys of a selection."""
+    """Delete the keys that have the command's prefix or lie in the command's key range."""
     state = writer.state
     bounds = selection(command.prefix, command.start, command.end)
     if isinstance(bounds, Refusal):
@@ -290,7 +290,11 @@ def unlock(writer: Writer, command: Unlock) -> UnlockOk | Refusal:
 
 
 def _put_refused(state: State, command: Put, old: Record | None) -> Refusal | None:
-    """Return a refusal if the key cannot be written, ignoring `cas` and `if_version`."""
+    """Return a refusal if a `Put` has an invalid field or the actor lacks permission, or None.
+
+    `keep_value` is also refused for an absent key. This function does not check `cas`,
+    `if_version`, `owner` or `ttl`.
+    """
     key, flags = command.key, command.flags
     if old is None and (refusal := new_key_fault(key, state.config)) is not None:
         return refusal
@@ -316,9 +320,9 @@ def _write(
     *,
     force: bool = False,
 ) -> tuple[Record, int | None] | Refusal:
-    """Write a key, and return the key's record and expiry time.
+    """Write a key, and return (record, expiry time in milliseconds or None if there is no TTL).
 
-    If the write would exceed a quota or a session's key limit, return a refusal instead.
+    If the write would exceed a quota or the limit on keys per session, return a refusal instead.
     """
     before = None if old is None else old[LOCK_AND_TTL]
     changed = (
@@ -352,7 +356,11 @@ def _mismatch(writer: Writer, command: Put | Delete, old: Record | None) -> Refu
 def _rebound(
     state: State, lock_and_ttl: LockAndTtl | None, owner: str | Keep | None, ttl: int | Keep | None
 ) -> LockAndTtl | Refusal | None:
-    """Return `lock_and_ttl` updated with `owner` and `ttl`; a refusal if either is invalid."""
+    """Return a key's lock and TTL metadata with a new owner session and TTL (in milliseconds).
+
+    For `owner` and `ttl`, `KEEP` leaves the current value and None removes it. Return a refusal if
+    `ttl` is invalid or `owner` is not a live session.
+    """
     count, holder, since, old_owner, old_ttl = lock_and_ttl or NO_LOCK_AND_TTL
     if owner is KEEP:
         owner = old_owner
@@ -386,7 +394,7 @@ def _content(
 
 
 def _name_fault(command: Create) -> Refusal | None:
-    """Return a refusal if the command's sequence options are invalid, or None."""
+    """Validate a `Create` command's options for sequential keys; return a refusal, or None."""
     fault = number_fault("width", command.width, 1, 20)
     if fault is not None or command.sequence is None:
         return fault

@@ -1,8 +1,9 @@
 """The read commands `Get`, `Range`, `Count` and `Keys`, at current or past revisions.
 
-Each read is a function that takes a writer and a command, as in operations.py, and changes nothing.
-If the actor may not read a key, `Get` is refused and selections omit the key. The result's
-`filtered` flag reports such omissions, except to the anonymous actor.
+Each read is a function that changes nothing. Its arguments are the store's `State` (or a `Draft` in
+a transaction) and the command. If the actor may not read a key, `Get` is refused, whereas `Range`,
+`Count` and `Keys` omit the key. The result's `filtered` flag reports that keys were omitted, but is
+always false for the anonymous token.
 
 Source: etcd server/mvcc (order of filters, sorting and limit; counts), Consul
 agent/consul/kvs_endpoint.go (grouping, filtering).
@@ -76,7 +77,7 @@ def get(writer: Writer, command: Get) -> GetOk | Refusal:
 
 
 def range_(writer: Writer, command: Range) -> RangeOk | Refusal:
-    """Read the entries of a selection."""
+    """Read the entries whose keys have the command's prefix or lie in the command's key range."""
     source = _open(writer, command)
     if isinstance(source, Refusal):
         return source
@@ -112,7 +113,7 @@ def range_(writer: Writer, command: Range) -> RangeOk | Refusal:
 
 
 def count(writer: Writer, command: Count) -> CountOk | Refusal:
-    """Count the keys of a selection."""
+    """Count the keys that have the command's prefix or lie in the command's key range."""
     source = _open(writer, command)
     if isinstance(source, Refusal):
         return source
@@ -121,7 +122,11 @@ def count(writer: Writer, command: Count) -> CountOk | Refusal:
 
 
 def keys(writer: Writer, command: Keys) -> KeysOk | Refusal:
-    """List keys, grouped at a separator."""
+    """List the keys with a prefix, like a directory listing.
+
+    Each key is truncated after the first separator that follows the prefix, and duplicates are
+    omitted.
+    """
     source = _open(writer, command)
     if isinstance(source, Refusal):
         return source
@@ -141,13 +146,14 @@ def keys(writer: Writer, command: Keys) -> KeysOk | Refusal:
 
 
 class _Source:
-    """The keys of a selection that are to be read, with their records.
+    """The keys and records that a `Range`, `Count` or `Keys` command may read at one revision.
 
     Attributes:
-        bounds: The first key and the exclusive end of the selection.
+        bounds: The first key and the exclusive end (None for no upper bound) of the requested
+            range.
         readable: The authorizer that filters out unreadable keys; None if all keys are readable.
         revision: The revision that is read.
-        index: The index for a blocking query on the selection.
+        index: The index that a client passes to a blocking query to wait for a change in the range.
         keys: A sorted set that contains the selected keys. If `readable` is None, the set may also
             contain keys outside `bounds`.
         filtered: Whether unreadable keys were omitted; always false for the anonymous actor.
@@ -196,7 +202,10 @@ class _Source:
     def between(
         self, low: str, high: str | None, limit: int | None = None, *, reverse: bool = False
     ) -> list[Record]:
-        """Return the records of the keys in a range."""
+        """Return the records of the keys in [`low`, `high`), in key order or reverse key order.
+
+        At most `limit` records are returned. For `high` and `limit`, None means no bound.
+        """
         if high == low + VISIBLE and low and self.readable is None:
             # This range covers a single key, as in most reads by etcd's clients. It cannot contain
             # another key, because a key has no NUL after its first character.
@@ -207,7 +216,7 @@ class _Source:
 
 
 def revision_fault(state: State, revision: int) -> Refusal | None:
-    """Return a refusal if `revision` cannot be read."""
+    """Return a refusal if `revision` is invalid, in the future or compacted; otherwise None."""
     if (refusal := number_fault("revision", revision)) is not None:
         return refusal
     if revision > state.newest:
@@ -220,7 +229,7 @@ def revision_fault(state: State, revision: int) -> Refusal | None:
 
 
 def _open(writer: Writer, command: Range | Count | Keys) -> _Source | Refusal:
-    """Return the source that a command reads from, or a refusal."""
+    """Validate a read command; return the keys and records that it may read, or a refusal."""
     allowed = _allowed(writer.state, command)
     if isinstance(allowed, Refusal):
         return allowed
@@ -234,7 +243,10 @@ def refusal_of(state: State, command: Range | Count | Keys) -> Refusal | None:
 
 
 def _allowed(state: State, command: Range | Count | Keys) -> tuple[Bounds, Filter] | Refusal:
-    """Return the range that a command selects and its permission filter, or a refusal."""
+    """Validate a read command; return (key range, authorizer), or a refusal.
+
+    The authorizer filters out unreadable keys, and is None if the actor may read the whole range.
+    """
     bounds: Bounds | Refusal
     if isinstance(command, Keys):
         fault = _names_fault(command)
@@ -301,7 +313,10 @@ def _since_fault(state: State, command: Range) -> Refusal | None:
 
 
 def _readable(state: State, bounds: Bounds) -> Filter | Refusal:
-    """Return a filter for the keys that the actor may read, or a refusal if access is denied."""
+    """Return the authorizer that filters out the keys in `bounds` that the actor may not read.
+
+    Return None if no filtering is needed, and a refusal if the whole read is denied.
+    """
     authorizer = state.acl.authorizer(state.actor, state.clock)
     if authorizer is None or bounds[0].startswith(HIDDEN):
         return state.denied("range", bounds[0])
@@ -313,7 +328,10 @@ def _readable(state: State, bounds: Bounds) -> Filter | Refusal:
 
 
 def _behind(after: str, low: str, high: str | None, descending: bool) -> Bounds:
-    """Return the part of a range that follows `after` in the direction of the read."""
+    """Return the part of the range [`low`, `high`) that remains after a page that ended at `after`.
+
+    That part lies above `after` for an ascending read, and below `after` for a descending read.
+    """
     if descending:
         return low, after if high is None else min(high, after)
     # The smallest string above the key, because a key has no NUL after its first character.
@@ -364,7 +382,10 @@ def _cut(records: list[Record], command: Range) -> tuple[list[Record], bool]:
 
 
 def _deleted(writer: Writer, source: _Source, since: int) -> tuple[tuple[str, int], ...]:
-    """Return (key, deletion revision) for each selected key that was deleted after `since`."""
+    """Return (key, deletion revision) for the keys that were deleted after revision `since`.
+
+    Only keys in `source.bounds` that the actor may read are included.
+    """
     found = writer.deleted_between(*source.bounds, since)
     if source.readable is not None:
         allowed = set(source.readable.filter_keys(key for key, _ in found))
@@ -378,9 +399,10 @@ def _deleted(writer: Writer, source: _Source, since: int) -> tuple[tuple[str, in
 def _fold(
     keys: OrderedKeys, bounds: Bounds, prefix: str, separator: str, limit: int | None
 ) -> list[str]:
-    """Return the first `limit` names that `Keys` lists for a range.
+    """Return the first `limit` names (all if None) of a directory-style listing of a key range.
 
-    A name is either a key, or a group: the common prefix of keys up to the next separator.
+    A name is a key, truncated after the first `separator` that follows `prefix`. Keys with the same
+    truncated name form a group, which is listed once.
 
     The keys within a group are not visited: the search continues at the first key after the group.
 
@@ -416,7 +438,9 @@ def _name(key: str, prefix: str, separator: str) -> str:
 def _behind_name(after: str, prefix: str, separator: str) -> str | None:
     """Return the key at which a `Keys` listing resumes after the string `after`.
 
-    If `after` lies inside a group of keys, the listing resumes after the whole group.
+    Keys that are equal up to the first `separator` after `prefix` are listed as one name. If
+    `after` is such a key, the listing resumes after all keys with that name. The result is None if
+    no key can follow.
     """
     if after.startswith(prefix):
         after = _name(after, prefix, separator)
@@ -424,9 +448,10 @@ def _behind_name(after: str, prefix: str, separator: str) -> str | None:
 
 
 def _beyond(name: str, prefix: str, separator: str) -> str | None:
-    """Return the smallest string that sorts after `name` and after all keys grouped under it.
+    """Return the smallest string that sorts after `name`, a name in a `Keys` listing.
 
-    The result is None if no such string exists.
+    If `name` is a subdirectory (it ends with a `separator` that follows `prefix`), the result also
+    sorts after every key that begins with `name`. The result is None if no such string exists.
     """
     if separator and name.endswith(separator) and len(name) >= len(prefix) + len(separator):
         return prefix_end(name)

@@ -1,8 +1,9 @@
 """The session commands, and the expiry of sessions and keys.
 
 When a session ends, the keys that it owns are deleted, and the keys that it has locked are released
-or deleted according to `on_end`. These changes are made in key order and as one revision. The lock
-delay then starts for each locked key. The same rules apply whether the session is closed,
+or deleted, as the session's `on_end` option specifies. These changes are made in key order and as
+one revision. Afterwards, no session can lock a key that the ended session had locked until the
+ended session's lock delay has passed. The same rules apply whether the session is closed,
 invalidated or expired.
 
 Source: Consul agent/consul/state/session.go (invalidation), agent/consul/session_ttl.go; etcd
@@ -37,9 +38,9 @@ from kvstore.state.state import State
 _SESSION: Final = int(Cause.SESSION)
 _TTL: Final = int(Cause.TTL)
 
-#: Maximum number of bindings of a session.
+#: Maximum number of bindings (names of resources that a session depends on) per session.
 _BINDINGS_MAX: Final = 1000
-#: Maximum number of expired lock delays that one command removes.
+#: Maximum number of expired lock delays that one `Tick` removes.
 _DELAYS: Final = 1000
 
 
@@ -93,7 +94,7 @@ def close_session(state: State, command: SessionClose) -> CloseOk | Refusal:
 
 
 def invalidate(state: State, command: Invalidate) -> CloseOk | Refusal:
-    """End the sessions that have any of the given bindings."""
+    """End the sessions that depend on any resource in `command.bindings`, such as "node:web-1"."""
     refusal = texts_fault("bindings", command.bindings, NAME_SIZE_MAX)
     if refusal is not None or (refusal := state.denied("invalidate", "")) is not None:
         return refusal
@@ -127,7 +128,7 @@ def tick(state: State, command: Tick) -> TickOk | Refusal:
 
 
 def _end(state: State, ids: Sequence[str], keys: Sequence[str] = ()) -> CloseOk:
-    """End sessions in the given order, and delete expired keys, as a single revision."""
+    """Delete the expired `keys` and end the sessions `ids` in order, all in a single revision."""
     sessions, draft = state.sessions, Draft(state)
     for key in keys:
         draft.delete(state.tree.records[key], _TTL)
@@ -154,7 +155,8 @@ def _end(state: State, ids: Sequence[str], keys: Sequence[str] = ()) -> CloseOk:
 def _free_key(draft: Draft, session: Session, key: str, delays: dict[str, int]) -> bool | None:
     """Release or delete a key that is locked or owned by a session that is ending.
 
-    Return True if the key was released, False if it was deleted, and None if it is absent.
+    Return True if the key's lock was released, False if the key was deleted, and None if the key is
+    absent. If the session held the lock and has a lock delay, set `delays[key]` to that delay.
     """
     record = draft.state.tree.records.get(key)
     if record is None:
@@ -172,7 +174,7 @@ def _free_key(draft: Draft, session: Session, key: str, delays: dict[str, int]) 
 
 
 def _arm(state: State, session: Session) -> int | None:
-    """Restart a session's TTL, and return its deadline."""
+    """Restart a session's TTL; return the expiry time in milliseconds, or None without a TTL."""
     if session.ttl is None:
         return None
     span = session.ttl * state.config.session_grace

@@ -1,8 +1,9 @@
 """Transactions: checks that choose a branch, then operations that apply atomically.
 
 The branches of a transaction and of all its nested transactions are chosen first, against the state
-before the transaction (as in etcd). Each operation then sees the effects of earlier ones, and every
-refusal is returned with its position (as in Consul).
+before the transaction (as in etcd). Each operation then sees the effects of earlier ones, and the
+error of every failed operation is returned with the operation's position in the transaction (as in
+Consul).
 
 Source: etcd server/etcdserver/txn/txn.go; Consul agent/consul/state/txn.go.
 """
@@ -60,7 +61,7 @@ _NOT_COLLECTED: Final = Ok()
 _NO_CHECK: Final = Malformed("when", "takes checks only")
 
 MAY_CHANGE: Final = Malformed("command", "may change something")
-"""The refusal that a query returns for a command that may write."""
+"""The refusal that `Store.query`, which is read-only, returns for a command that may write."""
 
 
 def transact(state: State, command: Txn) -> TxnOk | AnswerTooLarge | Refusal:
@@ -71,7 +72,7 @@ def transact(state: State, command: Txn) -> TxnOk | AnswerTooLarge | Refusal:
 
 
 def query(state: State, command: Txn) -> TxnOk | AnswerTooLarge | Refusal:
-    """Run a transaction as a query; refuse it if any branch contains a write."""
+    """Run a read-only transaction; return a refusal if any branch contains a write."""
     if _room_left(command, state.config.operations_max, state.config.depth_max) < 0:
         return _shape_fault(state, command)
     return _run(state, command) if _is_read_only(command) else MAY_CHANGE
@@ -102,9 +103,10 @@ class _Run:
 
     Attributes:
         draft: The draft that holds the transaction's writes.
-        errors: The refusals so far.
-        room: The number of bytes left for the result. If `room` becomes negative, the result is
-            replaced by `AnswerTooLarge`.
+        errors: The errors of the checks and operations that have been refused so far.
+        room: The number of bytes by which the result can still grow before it exceeds the size
+            limit (`answer_max`). If `room` becomes negative, the result is replaced by
+            `AnswerTooLarge`.
     """
 
     __slots__ = ("_stop_at_first", "draft", "errors", "room")
@@ -116,7 +118,11 @@ class _Run:
         self.room = INTEGER_MAX if state.answer_max is None else state.answer_max
 
     def plan(self, command: Txn, path: Path) -> _Plan:
-        """Choose the branch of a transaction, and the branches of the transactions nested in it."""
+        """Evaluate the `when` checks to choose the branch of a transaction and of each nested one.
+
+        Return the name of the chosen branch ("then" or "otherwise") and the branch's operations, in
+        which each nested transaction is replaced by its own (name, operations) pair.
+        """
         branch, chosen = "then", command.then
         if command.when:
             state = self.draft.state
@@ -135,7 +141,7 @@ class _Run:
         return branch, planned
 
     def execute(self, branch: str, planned: Sequence[Any], path: Path) -> TxnOk:
-        """Run the operations that `plan` selected, and add their refusals to `errors`."""
+        """Run the operations of the chosen branch; append each failure to `self.errors`."""
         draft = self.draft
         results: list[Success] = []
         result: Result
@@ -162,7 +168,7 @@ class _Run:
 
 
 def _shape_fault(state: State, command: Txn) -> Refusal:
-    """Return the refusal for a transaction that `_room_left` rejects.
+    """Return the refusal for a transaction that is malformed, too large or nested too deeply.
 
     Nested transactions are checked breadth-first, and the check stops at the configured limits.
     Without this bound, a transaction that contains the same nested object several times at each
@@ -197,8 +203,8 @@ def _room_left(command: Txn, room: int, levels: int) -> int:
     The result is -1 if the transaction is malformed, has more than `room` operations and checks, or
     is nested more than `levels` deep.
 
-    This check is fast because it does not track the positions of operations. `_shape_fault` builds
-    the refusal.
+    This check is fast because it does not track the positions of operations. After a result of -1,
+    call `_shape_fault` to find the cause.
     """
     when, then, otherwise = command.when, command.then, command.otherwise
     if not (

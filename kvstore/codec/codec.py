@@ -1,18 +1,21 @@
 """Encodes commands as log entries, and results as responses to clients.
 
 This module defines the envelope of format version 1; command_forms.py and result_forms.py define
-the fields. A message is one msgpack array that contains the version, the kind number, the time and
-actor (for commands only), and the fields. Equal commands encode to the same bytes. Both encoding
-and decoding check types. The store checks values, and returns a refusal for an invalid one.
+the fields. A message is one msgpack array that contains the version, the kind number (which
+identifies the class), the proposer's timestamp and the token's accessor ID (both for commands
+only), and the fields. Equal commands encode to the same bytes. Both encoding and decoding check
+types. Field values are checked later, when the store applies the command.
 
 Invalid bytes raise `DecodeError` and no other exception, and decoding uses memory in proportion to
 the input size. A committed log entry must be applied even if this release cannot decode the entry.
 `read_command` therefore returns `Unknown` instead of raising, and the store refuses that command.
 An error message may name a type, a version or a kind number, but never quotes a decoded field.
-Formatting a field could fail, and the output differs between versions of Python.
+The reason is that formatting an arbitrary decoded value could fail, or could produce different text
+on different versions of Python.
 
 Kind numbers and field orders are never reused or changed. A new field is appended with a default,
-and a new command gets a new number. A reader rejects fields and kinds that it does not know.
+and a new command gets a new number. The decoder rejects a message that has an unknown kind number
+or additional fields.
 """
 
 from __future__ import annotations
@@ -42,12 +45,12 @@ UNREADABLE: Final = "this release cannot read it"
 
 
 def encode_command(command: Command, *, now: int | None = None, actor: str | None = None) -> bytes:
-    """Encode a command with its time and its actor.
+    """Encode a command as a log entry, with the proposer's timestamp and the caller's token ID.
 
     Args:
         command: Any command except `Unknown`.
         now: The proposer's time in milliseconds; see `Store.apply`.
-        actor: The accessor ID of a token.
+        actor: The accessor ID of the caller's token, or None for the anonymous token.
 
     Raises:
         TypeError: `command` is not a command, or a field has the wrong type.
@@ -76,7 +79,7 @@ def encode_command(command: Command, *, now: int | None = None, actor: str | Non
 
 
 def decode_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal:
-    """Decode a command; return it with its time and its actor.
+    """Decode a log entry; return (command, `now`, `actor`) as they were passed to `encode_command`.
 
     Args:
         data: Bytes returned by `encode_command`.
@@ -105,9 +108,9 @@ def decode_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal
 def read_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal:
     """Decode a log entry. An unreadable entry becomes `Unknown`, which the store refuses.
 
-    If an entry's fields cannot be decoded, its time and actor are still returned when possible, so
-    that the clocks of replicas on different versions do not diverge. To find out what is wrong with
-    the entry, call `decode_command`.
+    Return (command, `now`, `actor`). If the command's fields cannot be decoded, `now` and `actor`
+    are still returned when possible, so that logical time stays equal on replicas that run
+    different releases. To find out what is wrong with the entry, call `decode_command`.
     """
     try:
         return decode_command(data, size_max=size_max)

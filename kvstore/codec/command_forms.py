@@ -1,8 +1,9 @@
 """The encoding of commands: their kind numbers and the order of their fields.
 
-This module defines format version 1 of the commands. Numbers are never reused, and fields never
-change position. A new field is appended with a default. A release that does not know the field
-refuses any command in which the field has a non-default value.
+This module defines format version 1 of the commands. A kind number identifies a command class. Kind
+numbers are never reused, and fields never change position. A new field is appended with a default.
+A release that does not know the field refuses any command in which the field has a non-default
+value.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ def _keep(name: str, types: tuple[type, ...], default: object) -> Field:
 
 
 def _integers(*names: str) -> list[Field]:
-    """Return optional integer fields with these names."""
+    """Return one `Field` for each name; each holds an integer or None, and defaults to None."""
     return fields(INTEGER_OR_NONE, *names, default=None)
 
 
@@ -203,7 +204,7 @@ _OPERATION_FORMS: Final[dict[int, Form[Any]]] = {
     ),
 }
 
-#: The form of each command by its number.
+#: The field layout (`Form`) of each command, by kind number.
 COMMAND_FORMS: Final[dict[int, Form[Any]]] = {
     **_OPERATION_FORMS,
     32: Form(
@@ -236,6 +237,6 @@ COMMAND_FORMS: Final[dict[int, Form[Any]]] = {
     48: Form(commands.Noop, []),
 }
 
-#: The number and the form of each class.
+#: The kind number and the field layout of each command class.
 _OPERATIONS: Final = by_class(_OPERATION_FORMS)
 COMMANDS: Final = by_class(COMMAND_FORMS)

@@ -1,9 +1,10 @@
 """msgpack encoding and decoding, with resource limits.
 
-This module bounds the cost of decoding a malicious message. Arrays are short and never contain maps
-or extensions. A list of arbitrary length is encoded as a binary string of its concatenated
-elements. A forged array length therefore cannot make the decoder allocate memory for missing
-elements. This module does not interpret the values.
+This module bounds the cost of decoding a malicious message. The decoder rejects arrays of more than
+`ARRAY_LENGTH_MAX` elements, and msgpack maps and extension types that are not empty. A list of
+arbitrary length is encoded as a binary string of its concatenated elements. A forged array length
+therefore cannot make the decoder allocate memory for missing elements. This module does not
+interpret the values.
 """
 
 from __future__ import annotations
@@ -27,8 +28,8 @@ def unpack(data: bytes) -> Any:
 
     Raises:
         DecodeError: With the reason `malformed`, if the bytes are not exactly one msgpack object. A
-            map, an extension or a long array is also malformed, because no valid message contains
-            one.
+            non-empty map or extension value, or an array of more than `ARRAY_LENGTH_MAX` elements,
+            raises the same error, because no valid message contains one.
     """
     try:
         return msgpack.unpackb(
@@ -45,10 +46,10 @@ def unpack(data: bytes) -> Any:
 
 
 def unpack_list(data: bytes) -> list[Any]:
-    """Return the elements that `pack_list` wrote.
+    """Decode a concatenation of msgpack objects, as written by `pack_list`, into a list.
 
     Raises:
-        DecodeError: With the reason `malformed`, as for `unpack`.
+        DecodeError: With the reason `malformed`, if an element is invalid or truncated.
     """
     # The unpacker does not report whether the data ends within an element. Therefore, append a
     # None, which is unpacked as an extra element only if the last element was complete.
@@ -71,7 +72,10 @@ def unpack_list(data: bytes) -> list[Any]:
 
 
 def unpack_head(data: bytes, count: int) -> list[Any]:
-    """Return at most `count` leading values of an array, stopping at a nested array or map.
+    """Decode at most the first `count` elements of the msgpack array in `data`.
+
+    Decoding stops before a nested array, a map or an invalid element. The result is empty if `data`
+    does not begin with an array.
 
     The remaining bytes are not read. Decoding those bytes could succeed on one replica and fail on
     another, because limits such as the nesting depth differ between builds of msgpack.
@@ -99,7 +103,7 @@ def _begins_container(byte: int) -> bool:
 
 
 def number_or_type(value: object) -> str:
-    """Describe a decoded version or kind number for an error message.
+    """Format `value` for an error message: an integer as digits, anything else as its type.
 
     >>> number_or_type(7), number_or_type(b"seven")
     ('7', 'of type bytes')

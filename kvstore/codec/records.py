@@ -1,4 +1,8 @@
-"""The encoding of records. It omits the directory number, which is local to each replica."""
+"""The encoding of records, the tuples that hold a key, its value and its metadata.
+
+The encoding omits a record's last field, the internal ID of the key's directory, because that ID is
+local to each replica.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,10 @@ _LOCK_AND_TTL_SHAPES: Final = frozenset({(int, str, int, str, int), (int, str, i
 
 
 def is_record(fields: object) -> bool:
-    """Return whether `fields` has the field types of a record, without the directory number."""
+    """Return whether `fields` is a tuple with the length and types of an encoded key record.
+
+    An encoded record lacks the last field of a `Record`, the replica-local directory ID.
+    """
     if type(fields) is not tuple or len(fields) != DIRECTORY:
         return False
     key, value, flags, created, modified, version, lock_and_ttl, sequence = fields
@@ -39,7 +46,7 @@ def write_record(record: Record, _: int = 0) -> tuple[object, ...]:
 
 
 def read_record(fields: tuple[Any, ...], _: int = 0) -> Record:
-    """Build a record from decoded fields, with no directory number."""
+    """Build a key's `Record` from decoded fields, with the directory ID set to `NO_DIRECTORY`."""
     if not is_record(fields):
         raise DecodeError("bad-field", "an array is not a record")
     record: Record = fields + (NO_DIRECTORY,)  # noqa: RUF005 (faster than unpacking)

@@ -1,6 +1,7 @@
 """The encoding of results and refusals: their kind numbers and the order of their fields.
 
-This module defines format version 1 of the results; the rules in command_forms.py also apply.
+This module defines format version 1 of the results. As for commands, kind numbers are never reused,
+fields never change position, and a new field is appended with a default.
 """
 
 from __future__ import annotations
@@ -181,7 +182,7 @@ _REFUSAL_FORMS: Final[dict[int, Form[Any]]] = {
     85: Form(refusals.TxnFailed, [list_field("errors", _write_errors, _read_errors)]),
 }
 
-#: The form of each result, refusals included, by its number.
+#: The field layout (`Form`) of each result and refusal, by kind number.
 RESULT_FORMS: Final = _SUCCESS_FORMS | _REFUSAL_FORMS
-#: The number and the form of each class.
+#: The kind number and the field layout of each result class.
 RESULTS: Final = by_class(RESULT_FORMS)

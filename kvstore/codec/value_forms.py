@@ -145,13 +145,13 @@ SESSION_FORM: Final = Form(
 
 
 def record_field(name: str, *, optional: bool = False) -> Field:
-    """Return a `Field` for a record. If `optional` is true, the field's value may be None."""
+    """Return a `Field` that holds a key's `Record`, or also None if `optional` is true."""
     none = (NoneType,) if optional else ()
     return Field(name, (tuple, *none), REQUIRED, write_record, read_record)
 
 
 def record_list(name: str, default: object = REQUIRED) -> Field:
-    """Return a field that is a tuple of records."""
+    """Return a `Field` that holds a tuple of `Record` values."""
 
     def write(records: tuple[Record, ...], _: int) -> bytes:
         return pack_list(map(write_record, records))

@@ -1,7 +1,7 @@
 """The encoding of values as arrays of typed fields.
 
-This module defines `Form`, the field layout of one class. It is independent of commands (codec.py)
-and snapshots (`kvstore.snapshots`).
+This module defines `Form`, the field layout of one class. Both commands (codec.py) and snapshots
+(`kvstore.snapshots`) use `Form`, but this module depends on neither.
 
 A value is encoded as an array of its fields in a fixed order. Trailing fields that have their
 default values are omitted. Omitting them keeps simple commands small, and lets a newer minor
@@ -46,13 +46,15 @@ _Reading: TypeAlias = tuple[tuple[tuple[int, Reader], ...], tuple[object, ...]]
 
 @attrs.frozen
 class Field:
-    """One field of a form.
+    """The name, types, default and conversions of one field in an encoded array (see `Form`).
 
     Attributes:
         name: The name of the attribute that holds the field's value.
         types: The exact types that may be written; a bool is not accepted as an integer.
-        default: The value of an omitted field; a field without a default is required.
-        write: A function that converts a value that msgpack cannot encode into one of `wire_types`.
+        default: The value to use if the encoded array omits the field, or `REQUIRED` if the field
+            must be present.
+        write: A function that converts the field's value to one of `wire_types` before encoding;
+            None if msgpack can encode the value directly.
         read: The inverse of `write`. If this function raises `DecodeError`, the whole message is
             rejected.
         wire_types: The types that are accepted when decoding. The default is `types`.
@@ -79,9 +81,9 @@ class Form(Generic[Value]):
             raises `ValueError` or `TypeError`, decoding raises `DecodeError`.
         fields: The fields in encoding order, with required fields first. New fields are always
             appended and have a default.
-        often: The most common lengths of the encoded array, which omits trailing default values, in
-            ascending order. As an optimisation, `write` tries these lengths first. The default is
-            the number of required fields.
+        often: The most common lengths of the encoded array, in ascending order. The length varies
+            because trailing default values are omitted. As an optimisation, `write` tries these
+            lengths first. The default is the number of required fields.
         get: A function that returns all fields of a value. By default, the fields are read as
             attributes.
     """
@@ -108,7 +110,7 @@ class Form(Generic[Value]):
         self._writable: dict[tuple[type, ...], tuple[tuple[int, Writer], ...]] = {}
 
     def known(self, fields: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Return the fields, dropping any that a later version has appended.
+        """Return the decoded `fields` without any trailing fields that a newer release has added.
 
         The result ends after the last field that this version defines, or before the first value
         whose type is invalid for its position. The second case occurs because trailing default
@@ -119,11 +121,11 @@ class Form(Generic[Value]):
         return fields[: next(foreign, len(self._fields))]
 
     def write(self, value: Value, depth: int = 0) -> Sequence[object]:
-        """Return the fields of a value, ready for `pack`.
+        """Return the fields of `value` as a sequence for msgpack, without trailing default values.
 
         Raises:
             TypeError: A field has an invalid type.
-            ValueError: A field cannot be written, or is nested too deep.
+            ValueError: A field's value cannot be encoded, or is nested too deeply.
         """
         fields = self._get(value)
         size = self._core
@@ -152,7 +154,7 @@ class Form(Generic[Value]):
         """Build a value from its decoded fields.
 
         Raises:
-            DecodeError: The fields are not valid for this form.
+            DecodeError: The number, types or values of the fields do not match this layout.
         """
         shape = tuple(map(type, fields))
         found = self._readable.get(shape)
@@ -171,10 +173,10 @@ class Form(Generic[Value]):
             raise DecodeError("bad-field", f"the fields are not those of a {self._name}") from None
 
     def read_any(self, fields: object, depth: int = 0) -> Value:
-        """Like `read`, but first check that `fields` is an array.
+        """Check that `fields` is a decoded msgpack array (a tuple), and build a value from it.
 
         Raises:
-            DecodeError: The fields are not valid for this form.
+            DecodeError: The number, types or values of the fields do not match this layout.
         """
         if type(fields) is not tuple:
             raise DecodeError("malformed", f"{self._name} is not an array")
@@ -217,7 +219,7 @@ class Form(Generic[Value]):
 
 
 def _getter(names: list[str]) -> Callable[[Any], tuple[Any, ...]]:
-    """Return a function that returns these attributes of a value."""
+    """Return a function that returns an object's attributes `names` as a tuple."""
     if not names:
         return lambda _: ()
     if len(names) == 1:
@@ -235,17 +237,17 @@ def fields(types: tuple[type, ...], *names: str, default: object = REQUIRED) -> 
 
 
 def list_field(name: str, write: Writer, read: Reader, default: object = REQUIRED) -> Field:
-    """Return a field whose value is a tuple, encoded as a list."""
+    """Return a `Field` for a tuple, which `write` encodes as bytes and `read` decodes."""
     return Field(name, (tuple,), default, write, read, wire_types=(bytes,))
 
 
 def text_list(name: str, default: object = REQUIRED) -> Field:
-    """Return a field that is a tuple of strings."""
+    """Return a `Field` that holds a tuple of strings."""
     return list_field(name, _write_texts, _read_texts, default)
 
 
 def form_list(name: str, form: Form[Any], default: object = REQUIRED) -> Field:
-    """Return a field that is a tuple of values of one form."""
+    """Return a `Field` that holds a tuple of values, each of which is encoded with `form`."""
 
     def write(values: tuple[Any, ...], depth: int) -> bytes:
         return pack_list(form.write(value, depth) for value in values)
@@ -280,24 +282,24 @@ def _read_texts(data: bytes, _: int) -> tuple[str, ...]:
 
 
 def by_class(forms: dict[int, Form[Any]]) -> dict[object, tuple[int, Form[Any]]]:
-    """Convert a dict of forms by kind number to a dict of (kind number, form) by class."""
+    """Invert a mapping `{kind number: form}` to `{class: (kind number, form)}`."""
     return {form.build: (kind, form) for kind, form in forms.items()}
 
 
 def write_nested(
     values: tuple[object, ...], depth: int, forms: dict[object, tuple[int, Form[Any]]], what: str
 ) -> bytes:
-    """Encode a list of values, each as its kind number followed by its fields.
+    """Encode a list of values, each as an array of its kind number (type tag) and its fields.
 
     Args:
         values: The values.
         depth: The current nesting depth.
         forms: A mapping from each class to its kind number and its form.
-        what: The noun that error messages use for a value.
+        what: The name for one list element in error messages, such as "operation".
 
     Raises:
-        TypeError: A value is not of one of these classes, or one of its fields has the wrong type.
-        ValueError: A field cannot be written, or is nested too deep.
+        TypeError: A value's class is not in `forms`, or a field has the wrong type.
+        ValueError: A field's value cannot be encoded, or is nested too deeply.
     """
     if depth >= DEPTH_MAX:
         raise ValueError(f"{what}s are nested deeper than {DEPTH_MAX} levels")
@@ -312,17 +314,17 @@ def write_nested(
 
 
 def read_nested(data: bytes, depth: int, forms: dict[int, Form[Any]], what: str) -> list[Any]:
-    """Decode a list of values, each encoded as its kind number followed by its fields.
+    """Decode a list of values, each encoded as its kind number (type tag) and its fields.
 
     Args:
         data: The encoded list.
         depth: The current nesting depth.
         forms: A mapping from each kind number to its form.
-        what: The noun that error messages use for a value.
+        what: The name for one list element in error messages, such as "operation".
 
     Raises:
         DecodeError: The list cannot be decoded. The reason is `malformed`, `unsupported`,
-            `too-deep`, or the reason that a form reports for a value.
+            `too-deep`, or the reason with which `Form.read` rejects an element.
     """
     if depth >= DEPTH_MAX:
         raise DecodeError("too-deep", f"more than {DEPTH_MAX} levels")

@@ -5,17 +5,18 @@ operations, fields, error messages and error codes, but without a network. Use a
 program, or to replace the real server in tests. A dialect takes requests and returns responses as
 plain values, and either creates its own store or uses one that you pass.
 
-- Time comes from the `now` (milliseconds) of requests. Leases, sessions and TTLs expire when you
-  call `tick(now)`.
-- Several servers can share one store. All the state that Consul, etcd or ZooKeeper would replicate
-  is in the store. Servers therefore respond identically, whether they use the same store, a replica
-  or a restored copy.
+- A dialect reads no clock; time advances only with the `now` argument (milliseconds) of requests.
+  Leases, sessions and TTLs expire when you call `tick(now)`.
+- Several server objects of a dialect can share one store. All the state that Consul, etcd or
+  ZooKeeper would replicate is in the store. Two server objects therefore respond identically,
+  whether they use the same store, two replicas of the store, or a store and a copy restored from
+  its snapshot.
 - Create the store with the dialect's `CONFIG`. `CONFIG` can differ between releases, so a replica
   that replays a log from its first entry must specify the configuration that the log started with.
   A snapshot contains its configuration.
 - If code outside the dialect also changes the store, notify the dialect. For ZooKeeper, call
-  `publish` with the result of each such command. For etcd, call `note_changes` before the store is
-  compacted, so that watches do not lose unreported changes.
+  `publish` with the result of each command that is applied outside the dialect. For etcd, call
+  `note_changes` before the store is compacted, so that watches do not lose unreported changes.
 
 The tests compare the dialects with real etcd 3.4 and ZooKeeper 3.8 servers on random operations.
 Consul's messages and rules were observed on Consul 1.10. Each subpackage lists its differences from

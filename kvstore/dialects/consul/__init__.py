@@ -1,19 +1,21 @@
 """Consul's key-value and session API on top of the store.
 
-`Consul` is the server, and `messages` has its requests and responses. The dialect does not
-implement HTTP, and represents headers and bodies as plain values.
+The class `Consul` implements the API, and the module `messages` defines the request and response
+types. The dialect does not implement HTTP, and represents headers and bodies as plain values.
 
 The dialect differs from Consul 1.10 in these ways:
 
-- a session requires a registered node and passing checks only after the first node has been
-  registered;
-- session IDs are derived from the log and may be any string; Consul's are UUIDs;
+- while the catalog has no nodes, a session can be created without a registered node or passing
+  health checks;
+- session IDs are generated deterministically from the log, and requests may use any string as an
+  ID; Consul requires UUIDs;
 - lock delays are replicated in the store, so they survive a failover; Consul keeps them in each
   server's memory;
-- an index never decreases, and changes to other keys never complete a blocking query for an absent
-  key; Consul gives neither guarantee;
+- the index that a read returns never decreases, and changes to other keys never complete a blocking
+  query for an absent key; Consul gives neither guarantee;
 - keys are limited to 1,024 bytes; Consul's are limited only by the length of a URL;
-- a transaction's size is the size of its shortest JSON encoding, not of the request body;
+- the size limit of a transaction applies to its shortest JSON encoding; Consul applies the limit to
+  the actual request body;
 - `get-or-empty`, which Consul added in 1.13, is supported.
 """
 

@@ -1,7 +1,7 @@
 r"""The catalog: the nodes that sessions belong to, and the health checks of those nodes.
 
-Each node is stored as a hidden key, "\0consul/nodes/NODE", so that all servers of the store have
-the same catalog.
+Each catalog node is stored under the key "\0consul/nodes/NODE", so every replica of the store has
+the same catalog. The leading NUL marks the key as hidden.
 """
 
 from __future__ import annotations
@@ -19,12 +19,15 @@ NODES: Final = "\0consul/nodes/"
 
 
 def registration(node: str, checks: Mapping[str, bool]) -> Put:
-    """Return the command that registers a node. `checks` maps each check to whether it passes."""
+    """Return the `Put` command that registers a node in the catalog.
+
+    `checks` maps the ID of each of the node's health checks to whether the check is passing.
+    """
     return Put(NODES + node, bytes(msgpack.packb(checks)))
 
 
 def checks_of(store: Store, node: str) -> dict[str, bool] | None:
-    """Return a node's checks and whether each passes, or None if the node is not registered."""
+    """Return `{health check ID: is passing}` for a node, or None if the node is not registered."""
     entry = store.get(NODES + node)
     return None if entry is None else dict(msgpack.unpackb(entry.value))
 
@@ -35,7 +38,7 @@ def check_session(store: Store, node: str, checks: Sequence[str]) -> None:
     If the catalog has no nodes at all, every session is accepted.
 
     Raises:
-        ConsulError: The node or a check is not registered, or the check is critical.
+        ConsulError: The node or one of `checks` is not registered, or one of `checks` is critical.
     """
     if not store.count(NODES):
         return

@@ -1,4 +1,4 @@
-"""Requests and responses of Consul's HTTP interface, as plain values with its field names."""
+"""Requests and responses of Consul's HTTP API, as plain values with Consul's field names."""
 
 from __future__ import annotations
 
@@ -41,7 +41,10 @@ class ConsulError(Exception):
 
 @attrs.frozen
 class KVPair:
-    """One entry. `value` is None if the stored value is empty or the response omits values."""
+    """A key with its value and metadata, as Consul's KV API returns it.
+
+    `value` is None if the stored value is empty or the response omits values.
+    """
 
     key: str
     value: bytes | None
@@ -68,7 +71,10 @@ class SessionEntry:
 
 @attrs.frozen
 class KVOp:
-    """One operation of a transaction; `index` is used by cas, delete-cas and check-index."""
+    """One operation of a transaction.
+
+    For the verbs `cas`, `delete-cas` and `check-index`, `index` is the key's expected modify index.
+    """
 
     verb: Verb
     key: str

@@ -2,7 +2,7 @@
 
 Use this module to port a program from Consul, or to replace Consul in tests. Responses, status
 codes and messages match Consul 1.10; the package docstring lists the differences. Time advances
-with the `now` (milliseconds) of each call, and sessions expire in `tick`.
+with the `now` (milliseconds) of each call, and sessions expire only when you call `tick`.
 
 Source: Consul agent/kvs_endpoint.go, agent/session_endpoint.go, agent/txn_endpoint.go,
 agent/consul/state/kvs.go and txn.go.
@@ -60,7 +60,7 @@ class Consul(Sessions):
         Consul responds with status 404 in that case.
 
         Raises:
-            ConsulError: `key` is empty, or the token may not read it.
+            ConsulError: `key` is empty without `recurse`, or the token may not read the key.
         """
         return _read(self._query(_get(key, recurse=recurse)))
 
@@ -92,13 +92,13 @@ class Consul(Sessions):
             value: The value. An empty value is read back as None.
             flags: An opaque number to store with the key.
             cas: Write only if the key has this modify index; 0 requires the key to be absent.
-            acquire: The session that acquires the key's lock.
-            release: The session that releases the key's lock.
-            now: The proposer's time in milliseconds.
+            acquire: The ID of the session that acquires the key's lock, or None.
+            release: The ID of the session that releases the key's lock, or None.
+            now: The current time in milliseconds, or None to leave the store's time unchanged.
 
         Raises:
-            ConsulError: `key` is empty, parameters conflict, the session is unknown, the value is
-                too large, or the token lacks permission.
+            ConsulError: `key` is empty, more than one of `cas`, `acquire` and `release` is given,
+                the session is unknown, the value is too large, or the token lacks permission.
         """
         _check_key(key)
         _check_flags(cas=cas, acquire=acquire, release=release)
@@ -122,7 +122,8 @@ class Consul(Sessions):
         key is not deleted.
 
         Raises:
-            ConsulError: `key` is empty, parameters conflict, or the token lacks permission.
+            ConsulError: `key` is empty without `recurse`, both `cas` and `recurse` are given, or
+                the token lacks permission.
         """
         _check_flags(cas=cas, recurse="" if recurse else None)
         if recurse:
@@ -133,10 +134,12 @@ class Consul(Sessions):
     def txn(self, operations: Sequence[KVOp], *, now: int | None = None) -> TxnAnswer:
         """Run operations atomically. If any fails, none takes effect and all errors are returned.
 
-        As in Consul, a deletion has no result, and `get-tree` has one result for each entry.
+        As in Consul, a deletion adds nothing to the response's results, and `get-tree` adds one
+        result for each matching key.
 
         Raises:
-            ConsulError: There are too many operations, or too many bytes.
+            ConsulError: The transaction has more than `OPERATIONS_MAX` operations, or is larger
+                than `REQUEST_SIZE_MAX` bytes.
         """
         if len(operations) > OPERATIONS_MAX:
             count = f"{len(operations)} > {OPERATIONS_MAX}"
@@ -167,7 +170,7 @@ class Consul(Sessions):
             wait: Timeout in seconds, capped at 600 as in Consul. This method adds no jitter.
 
         Raises:
-            ConsulError: `key` is empty.
+            ConsulError: `key` is empty and `recurse` is false.
         """
         query = _get(key, recurse=recurse)
         index = index if index >= 1 else -1
@@ -176,7 +179,7 @@ class Consul(Sessions):
         return number
 
     def poll(self, wait: int) -> tuple[int, tuple[KVPair, ...]] | None:
-        """Return a blocking query's result in the form of `kv_get`, or None if it is not ready.
+        """Return (index, entries) for the blocking query with ID `wait`, or None if not ready.
 
         Raises:
             ConsulError: The token may not read the key.
@@ -203,7 +206,7 @@ def _get(key: str, *, recurse: bool) -> Get | Range:
 
 
 def _read(result: Result) -> tuple[int, tuple[KVPair, ...]]:
-    """Convert the result of a read to (index, entries). The index is at least 1."""
+    """Convert a read result to (index for a blocking query, entries). The index is at least 1."""
     assert isinstance(result, GetOk | RangeOk)
     entries = result.entries if isinstance(result, RangeOk) else filter(None, [result.entry])
     return max(1, result.index), tuple(map(pair, entries))
