@@ -357,10 +357,6 @@ class Queues(Model[tuple[Hashable, ...], QueueInput, Any]):
         """Return False for an enqueue, whose output is ignored, and True for a dequeue."""
         return not isinstance(request, Enqueue)
 
-    def is_pure(self, request: QueueInput, output: Any) -> bool:
-        """Return True for a dequeue from an empty queue."""
-        return isinstance(request, Dequeue) and output is None
-
     def step(
         self, state: tuple[Hashable, ...], request: QueueInput, output: Any
     ) -> tuple[bool, tuple[Hashable, ...]]:

@@ -175,6 +175,13 @@ def test_a_queue_that_gives_the_second_first_is_illegal() -> None:
     assert verdict(Queues(), one, two, Operation("b", Dequeue(), 4, 5, 1)) is Verdict.LEGAL
 
 
+def test_a_queue_may_hold_none():
+    steps = [(Enqueue(None), None), (Enqueue(1), None), (Dequeue(), None), (Dequeue(), 1)]
+    history = [Operation("a", call, 2 * n, 2 * n + 1, out) for n, (call, out) in enumerate(steps)]
+
+    assert verdict(Queues(), *history) is Verdict.LEGAL
+
+
 def test_reads_that_go_back_and_forth_are_illegal_though_each_alone_is_not() -> None:
     write = Operation("a", Write(1), 0, 10)
     new, old = Operation("b", Read(), 1, 2, 1), Operation("c", Read(), 3, 4, None)

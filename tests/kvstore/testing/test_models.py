@@ -138,7 +138,7 @@ def test_what_is_called_pure_changes_no_state_in_which_it_is_legal(
                 steps = [(state, model.step(state, request, output)) for state in states]
 
                 assert all(after == state for state, (legal, after) in steps if legal)
-    assert pure > 0
+    assert bool(pure) != isinstance(model, Queues)  # a dequeue that returns None may remove a None
 
 
 @pytest.mark.parametrize(
