@@ -240,7 +240,9 @@ def _suspend(world: World, host: Host, seconds: float, resume: Callable[[], obje
     def end() -> None:
         if host.process is process and not process.is_dead:
             resume()
-            world.record(host.name, Kind.RESUME)
+            # A pause and a block can overlap. The program resumes when both have ended.
+            if not process.is_paused and world.network.now >= process.blocked_until:
+                world.record(host.name, Kind.RESUME)
 
     world.later(seconds, end)
     return True
@@ -263,7 +265,7 @@ def _sleep(world: World, host: Host, seconds: float, start: Start) -> bool:
 def _block(world: World, host: Host, seconds: float, _: Start) -> bool:
     if not host.runs:
         return False
-    host.process.application.busy_until = world.network.now + seconds
+    host.process.blocked_until = host.process.application.busy_until = world.network.now + seconds
     return _suspend(world, host, seconds, bool)
 
 

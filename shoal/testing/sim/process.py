@@ -27,6 +27,7 @@ class Process:
         is_dead: Whether the process was killed or has failed, so that its code no longer runs.
         has_ended: Whether the program has returned, so that its code no longer runs.
         is_paused: Whether the process is suspended.
+        blocked_until: The time at which the last `block` fault ends.
         is_test: Whether this is the test itself, which no fault affects.
         is_terminating: Whether the process has received SIGTERM.
         cwd: The working directory.
@@ -56,6 +57,7 @@ class Process:
         self.clock = clock
         self.is_dead = self.is_paused = self.is_test = self.has_ended = False
         self.is_terminating = False
+        self.blocked_until = 0.0
         self.cwd = ""
         self.exits: list[tuple[Callable[..., object], tuple[Any, ...], dict[str, Any]]] = []
         self.threads: list[Thread] = []

@@ -175,6 +175,24 @@ def test_a_thread_may_hand_over_while_its_process_is_paused() -> None:
     play(test, 1, ("n1",), planned=[Fault(1.995, "pause", "n1", 5.0)])
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("outer", "inner"), [("pause", "block"), ("block", "pause")])
+def test_a_holder_resumes_only_when_overlapping_faults_have_ended(outer: str, inner: str) -> None:
+    async def main(name: str) -> None:
+        await asyncio.sleep(0.0 if name == "n1" else 3.0)
+        print("begins 1")
+        await asyncio.sleep(3.0)
+        print("ends 1")
+
+    async def test(cluster: Cluster) -> None:
+        await cluster.run(main, virtual_minutes=0.2)
+        assert [at for at, _, what in cluster.story if what == "resumes"] == [9.0]
+        cluster.check_one_holder(r"begins (\d)", r"ends (\d)")
+
+    faults = [Fault(1.0, outer, "n1", 8.0), Fault(2.0, inner, "n1", 2.0)]
+    play(test, 1, ("n1", "n2"), planned=faults)
+
+
 @pytest.mark.parametrize("begins", [r"\w+ leads", r"(\w+) leads"])
 def test_a_pattern_that_matches_the_holders_name_is_rejected(begins: str) -> None:
     with pytest.raises(ValueError, match="matches the name of the holder"):
