@@ -145,7 +145,7 @@ class MemberTable:
                 gone.discard(name)
             else:
                 queue(name)
-        for (versions, state), alike in groupby(map(_kind, nodes)):
+        for (versions, state), alike in groupby(nodes, _kind):
             self._kinds[versions, state is ALIVE] += len(list(alike))
         self._size += len(nodes)
 
