@@ -1,10 +1,11 @@
-"""An index that finds the watches of a key (exact, prefix or range) without a full scan.
+"""An index that finds the exact, prefix and range watches that match a key, without a scan.
 
-A prefix that ends with the separator is found through the key's parent directories. Any other
-prefix ends in the middle of a name, and is called a partial prefix. The index records the lengths
-of the partial prefixes in each directory, and looks up the key truncated to each length. The
-watches that select every key in a directory are cached by directory number. Most changes therefore
-cost one lookup, regardless of the number of watches. Ranges are kept in an interval tree.
+A watch on a prefix that ends with the directory separator is found by looking up each parent
+directory of the key. Any other prefix ends in the middle of a name, and is called a partial prefix.
+The index records the lengths of the partial prefixes in each directory, and looks up the changed
+key's prefix of each recorded length. The watches that select every key in a directory are cached
+under the directory's number in the store's directory table. Most changes therefore cost one lookup,
+regardless of the number of watches. Ranges are kept in an interval tree.
 """
 
 from __future__ import annotations
@@ -21,19 +22,20 @@ from kvstore.watches.values import WatchSpec
 
 WatchT = TypeVar("WatchT")
 
-#: A range's first key, its exclusive end or None, and its watch.
+#: A watched key range: (first key, exclusive end or None for no upper bound, watch).
 _Range: TypeAlias = tuple[str, str | None, WatchT]
 
 _EMPTY: Final[Mapping[int, Any]] = MappingProxyType({})
 
 #: Maximum number of watches cached for a directory. The limit does not apply to a directory that
-#: shares the cached list of its parent.
+#: adds no watches to those of its parent, because the two directories share one cached list.
 TOGETHER_MAX: Final = 64
 
 #: The interval tree is rebuilt only after more than this many ranges were added or removed.
 CHANGES_MIN: Final = 16
 
-#: A sentinel for "not looked up yet". It is a list so that it does not equal an empty tuple.
+#: The value in `WatchIndex.remembered` for a directory whose watches are not cached. The value is a
+#: list so that it differs from the empty tuple, which means "no watches".
 UNKNOWN: Final[Sequence[Any]] = []
 
 
@@ -45,8 +47,9 @@ class WatchIndex(Generic[WatchT]):
             separator, lookups are still correct, but slower.
 
     Attributes:
-        remembered: The cache. Position n + 1 holds the result of `remember` for directory number n,
-            or UNKNOWN; position 0 holds the watches of keys without a directory. Call `forget` when
+        remembered: For each directory, the cached watches that select all of its keys. Position n +
+            1 belongs to directory number n, and holds UNKNOWN if nothing is cached. Position 0
+            holds the watches on the empty prefix, for keys without a directory. Call `forget` when
             directory numbers are reused.
         has_more: Whether any watch selects only some keys of a directory, so that callers must call
             `more` in addition to `remember`.
@@ -68,7 +71,7 @@ class WatchIndex(Generic[WatchT]):
     # --- writing
 
     def add(self, id_: int, watch: WatchT, spec: WatchSpec) -> None:
-        """Add a watch of the keys that a spec selects."""
+        """Index `watch` under the ID `id_`, for the key, prefix or range that `spec` selects."""
         if spec.key is not None:
             self._exact.setdefault(spec.key, {})[id_] = watch
         elif spec.prefix is not None:
@@ -80,7 +83,7 @@ class WatchIndex(Generic[WatchT]):
         self._refresh()
 
     def remove(self, id_: int, spec: WatchSpec) -> None:
-        """Remove a watch that was added with this spec."""
+        """Remove the watch with the ID `id_`; `spec` must be the spec that was passed to `add`."""
         if spec.key is not None:
             drop(self._exact, spec.key, id_)
         elif spec.prefix is not None:
@@ -94,7 +97,7 @@ class WatchIndex(Generic[WatchT]):
     # --- reading
 
     def find(self, key: str) -> Sequence[WatchT]:
-        """Return the watches of a key, each once.
+        """Return all watches that select `key`, without duplicates.
 
         Complexity: O(parent directories + distinct lengths of partial prefixes in them), plus O(log
         ranges) for each range that contains the key.
@@ -112,9 +115,10 @@ class WatchIndex(Generic[WatchT]):
         return found
 
     def more(self, directory: str, key: str) -> Sequence[WatchT]:
-        """Return the watches that select `key` but are not in the result of `remember`.
+        """Return the watches that select `key` but are not cached for its whole directory.
 
-        These are the watches on the exact key, on ranges, and on partial prefixes in `directory`.
+        These are the watches on the exact key, on ranges, and on prefixes that end in the middle of
+        a name in `directory`.
         """
         found = self._by_partial(directory, key)
         found += self._exact.get(key, _EMPTY).values()
@@ -123,7 +127,7 @@ class WatchIndex(Generic[WatchT]):
         return found
 
     def remember(self, number: int, directories: Directories) -> Sequence[WatchT] | None:
-        """Return and cache the watches that cover a whole directory.
+        """Return and cache the prefix watches that select every key in a directory.
 
         Args:
             number: The number of the directory.
@@ -161,7 +165,7 @@ class WatchIndex(Generic[WatchT]):
         return watches
 
     def make_room(self, directories: int) -> None:
-        """Extend `remembered` with slots for all directory numbers below `directories`."""
+        """Extend the cache `remembered` to hold all directory numbers below `directories`."""
         missing = directories + 1 - len(self.remembered)
         if missing > 0:
             self.remembered += [UNKNOWN] * missing
@@ -169,10 +173,10 @@ class WatchIndex(Generic[WatchT]):
     # --- internals
 
     def _by_partial(self, directory: str, text: str) -> list[WatchT]:
-        """Return the watches on partial prefixes in `directory` that are prefixes of `text`.
+        """Return the watches on prefixes of `text` that end inside a name in `directory`.
 
         Args:
-            directory: The directory.
+            directory: The path of the parent directory of `text`, with its trailing separator.
             text: The full path: a key, or a directory without its trailing separator.
         """
         found: list[WatchT] = []
@@ -182,7 +186,10 @@ class WatchIndex(Generic[WatchT]):
         return found
 
     def forget(self) -> None:
-        """Clear `remembered`. Complexity: O(directories cached since the last call)."""
+        """Clear the per-directory cache of watches, `remembered`.
+
+        Complexity: O(directories cached since the last call).
+        """
         for number in self._known:
             self.remembered[number + 1] = UNKNOWN
         self._known.clear()
@@ -194,9 +201,9 @@ class WatchIndex(Generic[WatchT]):
         self.has_more = bool(self._exact or self._partial or self._ranges)
 
     def _count(self, prefix: str, by: int) -> None:
-        """Add `by` to the number of partial prefixes with the directory and length of `prefix`.
+        """Add `by` (1 or -1) to the count of watched prefixes with `prefix`'s directory and length.
 
-        The call has no effect if `prefix` is a whole directory name.
+        The call has no effect if `prefix` is empty or ends with the separator.
         """
         directory = directory_of(prefix, self._separator)
         if directory == prefix:
@@ -208,7 +215,7 @@ class WatchIndex(Generic[WatchT]):
 
 
 class _Ranges(Generic[WatchT]):
-    """A set of ranges that finds the ranges containing a key.
+    """A set of watched key ranges that can be searched for the ranges that contain a key.
 
     The ranges are stored in an interval tree, sorted by first key. Each tree node holds the
     greatest range end in its subtree. The tree is rebuilt only after many ranges have been added or
@@ -231,11 +238,11 @@ class _Ranges(Generic[WatchT]):
         return bool(self._ranges)
 
     def add(self, id_: int, watch: WatchT, low: str, high: str | None) -> None:
-        """Add a range."""
+        """Add a watch on the keys from `low` up to but excluding `high` (None for no limit)."""
         self._ranges[id_] = self._new[id_] = (low, high, watch)
 
     def remove(self, id_: int) -> None:
-        """Remove a range."""
+        """Remove the range of the watch with the ID `id_`."""
         del self._ranges[id_]
         if self._new.pop(id_, None) is None:
             self._gone += 1

@@ -21,14 +21,16 @@ BatchKind: TypeAlias = Literal["events", "progress", "lost", "closed"]
 
 BOTH: tuple[Kind, ...] = ("put", "delete")
 
-#: Maximum absolute value of a time, in seconds. Larger floats are too coarse for deadlines.
+#: Maximum absolute value of a timestamp or duration, in seconds. Larger floats do not have enough
+#: precision for deadlines.
 TIME_MAX: Final = 1e12
 
 
 class Unrestricted(StrEnum):
     """Special values of `actor` that bypass access control.
 
-    Only the enum members bypass access control. An equal `str` is treated as an accessor ID.
+    Only the enum members bypass access control. A plain `str` with the same value is treated as the
+    accessor ID of an ACL token.
     """
 
     UNRESTRICTED = "unrestricted"
@@ -39,7 +41,7 @@ class Unrestricted(StrEnum):
 
 
 UNRESTRICTED: Final = Unrestricted.UNRESTRICTED
-"""An `actor` value that bypasses access control, for watches that the program itself uses."""
+"""An `actor` value that bypasses access control, for the application's internal watches."""
 
 Actor: TypeAlias = str | None
 
@@ -70,30 +72,32 @@ class WatchSpec:
         end: The exclusive end of the range, or None for no upper bound.
         from_revision: Report every change with this revision or a later one; 1 or more. None for
             new changes only.
-        may_lag: Whether this store may lag behind the store that issued `from_revision`, as a
-            replica can. If true, the watch waits for that revision. If false, and `from_revision`
-            is greater than the store's next revision, the watch reports a "lost" batch. The
-            assumption is that the store was restored from an older backup.
+        may_lag: Whether the watched store may lag behind the store that issued `from_revision`, as
+            a replica can. This option matters only if `from_revision` is greater than the store's
+            next revision. If true, the watch waits for the store to reach `from_revision`. If
+            false, the watch assumes that the store was restored from an older backup, and reports a
+            "lost" batch.
         kinds: The kinds of event to report: "put", "delete" or both.
-        previous: Whether events include the previous entry.
-        keys_only: Whether to omit values.
+        previous: Whether each event includes the key's entry from before the change.
+        keys_only: Whether to omit the keys' values from the events.
         once: Whether the watch ends after its first event, like a ZooKeeper watch.
         coalesce: Whether to report only the newest of several pending events for a key. The
-            `previous` entry of the reported event is then the entry before the first of those
-            events.
+            `previous` entry of the reported event is then the key's entry from before the oldest
+            pending event.
         pending_max: Maximum number of events queued in memory (twice as many with `coalesce`); 1 or
-            more. Further events are read from the history when the watch is polled.
+            more. Further events are read from the store's change history when the watch is polled.
         progress_interval: If the watch delivers no batch for this many seconds, the watch sends a
-            "progress" batch with its current revision. The value must be positive; None disables
-            progress batches.
-        actor: The accessor ID of a token. Events for keys that the token may not read are omitted.
-            None is the anonymous token, as in `Store.query`. `UNRESTRICTED` may read everything.
-            Omitting the argument also means `UNRESTRICTED`, but is deprecated and emits a warning
-            while access control is enabled.
+            "progress" batch with the revision up to which all changes were reported. The value must
+            be positive; None disables progress batches.
+        actor: The accessor ID of the ACL token whose permissions apply to the watch. Events for
+            keys that the token may not read are omitted. None is the anonymous token, as in
+            `Store.query`. `UNRESTRICTED` may read everything. Omitting the argument also means
+            `UNRESTRICTED`, but is deprecated and emits a warning while access control is enabled.
 
     Raises:
         TypeError: A field has the wrong type; the message names the field.
-        ValueError: Fields conflict, or one is out of range.
+        ValueError: The spec does not have exactly one of `key`, `prefix` and `start`, has `end`
+            without `start`, or has a field with an invalid value.
     """
 
     key: str | None = None
@@ -149,7 +153,7 @@ WatchSpec.__init__ = omitted_actor_is_unrestricted(WatchSpec.__init__)  # type: 
 
 
 def _check_selected(spec: WatchSpec) -> None:
-    """Raise if the key or the selection is invalid."""
+    """Raise TypeError or ValueError if the key, prefix or range of `spec` is invalid."""
     for name in ("key", "prefix", "start", "end"):
         text = getattr(spec, name)
         if text is not None:
@@ -162,7 +166,7 @@ def _check_selected(spec: WatchSpec) -> None:
 
 
 def check_whole(name: str, number: object, low: int) -> None:
-    """Raise unless `number` is an integer of at least `low`."""
+    """Raise TypeError or ValueError unless `number` is an integer from `low` to 2**63 - 1."""
     if type(number) is not int:
         raise TypeError(f"{name} must be an integer, not {type(number).__name__}")
     if not low <= number <= INTEGER_MAX:
@@ -182,14 +186,15 @@ def check_seconds(name: str, seconds: object) -> None:
 
 
 def is_hidden(spec: WatchSpec) -> bool:
-    """Return whether a watch selects hidden keys."""
+    """Return whether a watch selects hidden keys, which start with the reserved prefix `HIDDEN`."""
     return spec.bounds[0].startswith(HIDDEN)
 
 
 def check_visible(spec: WatchSpec, actor: Actor) -> None:
-    """Raise TypeError if `actor` has the wrong type.
+    """Check that `actor` is a valid actor for a watch on the keys of `spec`.
 
-    Raise ValueError if `actor` is a token's accessor ID and `spec` selects hidden keys.
+    Raise TypeError if `actor` has the wrong type. Raise ValueError if `actor` is a token's accessor
+    ID and `spec` selects keys that start with the reserved prefix `HIDDEN`.
     """
     if isinstance(actor, Unrestricted):
         return
@@ -204,10 +209,11 @@ class WatchBatch:
 
     Attributes:
         watch: The watch ID.
-        kind: "events" for changes. "progress" guarantees that every change up to `revision` was
-            reported. "lost" means that events were compacted before they were polled, so the
-            program must read the state again, at `revision` or later. "closed" means that the actor
-            no longer has permission to watch.
+        kind: The type of the batch. "events" means that the batch contains changes. "progress"
+            guarantees that every change up to `revision` was reported. "lost" means that events
+            were compacted before they were polled, so the caller must read the watched keys again,
+            at `revision` or later. "closed" means that the watch's ACL token no longer has
+            permission to watch.
         revision: The revision up to which the watch has reported all changes. Resume the watch from
             `revision + 1`. In a "lost" batch, this is the oldest revision that can be read.
         events: The events, in the order of the changes. The events of one revision are in the same
@@ -234,7 +240,7 @@ class WaitDone:
     Attributes:
         wait: The ID of the blocking query, as returned by `Watches.wait`.
         result: The current result of the query.
-        timed_out: Whether the timeout expired before anything changed.
+        timed_out: Whether the timeout expired before any of the queried keys changed.
         reset: Whether `Watches.reset` replaced the store. If true, the caller must discard the
             index of its earlier result.
     """

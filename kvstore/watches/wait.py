@@ -1,4 +1,4 @@
-"""The state of one blocking query: its read, and whether the result may have changed.
+"""The state of one blocking query: its read command, and whether the result may have changed.
 
 Source: Consul agent/blockingquery.
 """
@@ -21,18 +21,20 @@ class Wait:
     """One blocking query.
 
     Attributes:
-        id: The wait ID.
-        query: The read to execute.
+        id: The ID of the blocking query, as returned by `Watches.wait`.
+        query: The read command to execute when the blocking query completes.
         spec: The keys that the query selects, as a `WatchSpec`.
         index: The query completes when a selected key changes at a revision greater than this
             index.
         actor: The actor whose permissions apply to the query, as in `WatchSpec`.
-        is_ready: Whether a change occurred or the timeout expired.
+        is_ready: Whether the query's result can be polled, for example because a selected key
+            changed or the timeout expired.
         timed_out: Whether the timeout expired before any change.
-        is_reset: Whether the store was replaced.
-        pending: Always empty. The attribute exists so that the hub can treat a `Wait` like a
+        is_reset: Whether `Watches.reset` replaced the store while the query was waiting.
+        pending: Always empty. The attribute exists so that `Watches` can treat a `Wait` like a
             `WatchCursor`.
-        room: Always 0, so that `notify` is called for every change.
+        room: The number of changes that `Watches` may append to `pending` directly. Always 0, so
+            that `Watches` calls `notify` for every change.
     """
 
     id: int
@@ -47,7 +49,7 @@ class Wait:
     room: int = 0
 
     def notify(self, _sequence: int, change: Change) -> bool:
-        """Record a change to a key that the query selects; return whether the wait is ready."""
+        """Record a change to a key that the query selects; return whether the query is ready."""
         self.is_ready = self.is_ready or change[REVISION] > self.index
         return self.is_ready
 

@@ -1,14 +1,15 @@
-"""The hub of watches and blocking queries, which is local to a replica and is not replicated.
+"""`Watches`, the hub that manages one replica's watches and blocking queries (not replicated).
 
-The program publishes every applied command to the hub and polls the hub for events. The hub finds
+The caller publishes every applied command to the hub and polls the hub for events. The hub finds
 the watches of the changed keys. The hub has no callbacks and copies no changes, because a watch is
-only a position in the shared history plus a bounded queue of references. A blocking query is also
-called a wait.
+only a position in the store's change history plus a bounded queue of references to changes. A
+blocking query is also called a wait.
 
 The guarantees are the same as etcd's. Events are delivered in order and without duplicates, and no
-event is skipped unless the history was compacted. A batch holds whole revisions, unless a revision
-is too large and is marked as a fragment. A watch can resume from any revision in the history. A
-progress notification guarantees that every change up to its revision has been reported.
+event is skipped unless the history was compacted. A batch holds all events of each of its
+revisions. The exception is a revision with too many events, which is split into batches that are
+marked as fragments. A watch can resume from any revision in the history. A progress notification
+guarantees that every change up to its revision has been reported.
 
 Time comes from the caller's monotonic clock, and is used only for progress notifications and wait
 timeouts.
@@ -100,7 +101,7 @@ class Watches:
         self._now = float("-inf")
 
     def __len__(self) -> int:
-        """Number of watches and waits."""
+        """Return the number of active watches and blocking queries."""
         return len(self._all)
 
     # --- queries
@@ -110,9 +111,9 @@ class Watches:
         return self._timers[0][0] if self._timers else None
 
     def ready(self) -> tuple[int, ...]:
-        """Return the IDs of the watches and waits that have a batch or a result to poll.
+        """Return the IDs of the watches and blocking queries that have a batch or result to poll.
 
-        The IDs are in the order in which the watches and waits became ready.
+        The IDs are in the order in which the watches and blocking queries became ready.
         """
         self._distribute()
         return tuple(self._ready)
@@ -120,12 +121,13 @@ class Watches:
     def progress(self, watch: int) -> int:
         """Return the revision up to which a watch has reported all changes.
 
-        A new watch can resume from the following revision.
+        To resume in a new watch, set `from_revision` to the returned revision plus 1.
 
-        For a watch whose next batch is "lost", the result may be an earlier revision, or 0.
+        If the watch has lost events to compaction, the result may be lower than the last reported
+        revision, or 0.
 
         Raises:
-            UnknownWatch: There is no watch with this ID, or the ID belongs to a wait.
+            UnknownWatch: There is no watch with this ID, or the ID belongs to a blocking query.
         """
         self._distribute()
         cursor = self._get(watch)
@@ -136,11 +138,13 @@ class Watches:
     # --- inputs
 
     def publish(self, applied: Applied) -> None:
-        """Record an applied command; publish each command once and in order.
+        """Queue the changes of an applied command for delivery to the watches.
+
+        Call this method once for each command, in the order in which the commands were applied.
 
         This call is cheap. Changes are dispatched to the watches later, at the next call such as
         `ready` or `poll`, or once `GATHER` changes have accumulated. If a command was applied but
-        not published, the hub reads that command's changes from the history.
+        not published, that command's changes are read from the store's change history.
 
         Raises:
             TypeError: `applied` is not a return value of `Store.apply`.
@@ -165,14 +169,14 @@ class Watches:
 
         Args:
             spec: The keys to watch and the options. The first batch is "lost" if `from_revision` is
-                at or below `Store.floor`. That batch is also "lost" if `from_revision` is beyond
-                the next revision and `may_lag` is false.
-            now: Seconds on the caller's clock.
+                at or below the compaction boundary `Store.floor`. The first batch is also "lost" if
+                `from_revision` is greater than the store's next revision and `may_lag` is false.
+            now: The current time, in seconds on the caller's monotonic clock.
             id: The ID to use, 0 or more; None for the next free ID.
 
         Raises:
             WatchExists: The ID is already in use.
-            TooManyWatches: The hub has reached `watches_max`.
+            TooManyWatches: The number of watches and blocking queries has reached `watches_max`.
             TypeError: An argument has the wrong type.
             ValueError: `now` or `id` is out of range.
         """
@@ -214,25 +218,27 @@ class Watches:
         The query becomes ready when its result may have changed.
 
         Args:
-            query: The read to execute.
-            index: The index of an earlier result. A change to a selected key after this index
-                completes the wait. With -1, the wait is ready immediately. If the store has not
-                reached the index, the query waits for the store to reach it, as in Consul. A store
-                that was restored from a backup may be far behind the index. In that case, pass a
-                `timeout`, and use the index of the returned result for the next query.
-            now: Seconds on the caller's clock.
-            timeout: Seconds after which the wait completes even without a change; 0 or more, or
+            query: The read command to execute when the blocking query completes.
+            index: The `index` (a store revision) of an earlier result. The query completes when a
+                selected key has changed at a greater revision. With -1, the query is ready
+                immediately. If the store has not reached the index, the query waits for the store
+                to reach it, as in Consul. A store that was restored from a backup may be far behind
+                the index. In that case, pass a `timeout`, and use the index of the returned result
+                for the next query.
+            now: The current time, in seconds on the caller's monotonic clock.
+            timeout: Seconds after which the query completes even without a change; 0 or more, or
                 None for no timeout.
-            actor: As in `WatchSpec`. If the actor lacks permission, the wait is ready immediately
-                and its result is a refusal.
+            actor: The accessor ID of the ACL token whose permissions apply, as in `WatchSpec`. If
+                the token lacks permission, the query is ready immediately and its result is a
+                `Refusal`.
             id: The ID to use, 0 or more; None for the next free ID.
 
         Raises:
             WatchExists: The ID is already in use.
-            TooManyWatches: The hub has reached `watches_max`.
-            TypeError: `query` is not a read of one key or one selection, or an argument has the
-                wrong type.
-            ValueError: The selection is malformed, or an argument is out of range.
+            TooManyWatches: The number of watches and blocking queries has reached `watches_max`.
+            TypeError: `query` is not a `Get`, `Range`, `Count` or `Keys` command, or an argument
+                has the wrong type.
+            ValueError: The query's key, prefix or range is invalid, or an argument is out of range.
         """
         spec = selected_by(query)
         check_types(query)
@@ -256,25 +262,25 @@ class Watches:
         return id_
 
     def cancel(self, id: int) -> None:  # noqa: A002
-        """Cancel a watch or a wait, and discard its undelivered events or result.
+        """Cancel a watch or a blocking query, and discard its undelivered events or result.
 
         Raises:
-            UnknownWatch: There is no watch or wait with this ID.
+            UnknownWatch: There is no watch or blocking query with this ID.
         """
         self._get(id)
         self._remove(id)
 
     def poll(self, id: int, *, events_max: int = 1000) -> WatchBatch | WaitDone | None:  # noqa: A002
-        """Return the next batch of a watch or the outcome of a wait, or None if none is ready.
+        """Return a watch's next batch or a blocking query's outcome, or None if nothing is ready.
 
         After a final batch or a `WaitDone`, the ID is free again.
 
         Args:
-            id: The ID of the watch or wait.
-            events_max: Maximum number of events, 1 or more.
+            id: The ID of the watch or blocking query.
+            events_max: Maximum number of events in the batch; 1 or more.
 
         Raises:
-            UnknownWatch: There is no watch or wait with this ID.
+            UnknownWatch: There is no watch or blocking query with this ID.
             TypeError: `events_max` is not an integer.
             ValueError: `events_max` is out of range.
         """
@@ -296,9 +302,9 @@ class Watches:
         return batch
 
     def reset(self, store: Store) -> None:
-        """Switch to another store after a restore.
+        """Replace the watched store with `store`, for example after restoring a snapshot.
 
-        Every watch is then reported as lost, and every wait becomes ready.
+        The next batch of every watch is a "lost" batch, and every blocking query becomes ready.
 
         Raises:
             TypeError: `store` is not a Store.
@@ -316,7 +322,7 @@ class Watches:
                 watcher.lose()
 
     def handle_timeout(self, now: float) -> None:
-        """Complete the waits that timed out, and queue progress notifications for idle watches.
+        """Complete timed-out blocking queries, and queue progress notifications for idle watches.
 
         Raises:
             TypeError: `now` is not a number.
@@ -357,7 +363,7 @@ class Watches:
             )
 
     def _check_own(self, change: Change) -> None:
-        """Raise ValueError if the last change of a command is not in the store's history."""
+        """Raise ValueError if `change`, a command's last change, was made in a different store."""
         history = self._store.state.tree.history
         sequence = history.first_after(change[REVISION]) - 1
         if change[REVISION] > self._store.state.newest or (
@@ -369,7 +375,7 @@ class Watches:
             )
 
     def _distribute(self) -> None:
-        """Deliver the changes since the last call to the watches of their keys."""
+        """Dispatch each undispatched change to the watches and blocking queries on its key."""
         history = self._store.state.tree.history
         changes, self._gathered = self._gathered, []
         first, self._end = self._end, history.sequence
@@ -435,7 +441,10 @@ class Watches:
                     ready[watcher.id] = None
 
     def _catch_up(self, first: int) -> None:
-        """Recheck every watch and wait, because changes were discarded before being dispatched."""
+        """Recheck every watch and blocking query after undispatched changes were discarded.
+
+        `first` is the history sequence number of the first change that was not dispatched.
+        """
         for id_, watcher in self._all.items():
             if isinstance(watcher, Wait):
                 if self._is_news(watcher):
@@ -502,7 +511,7 @@ class Watches:
     def _claim(self, id_: int | None) -> int:
         """Return `id_`, or the next free ID if `id_` is None.
 
-        Raise `TooManyWatches` if the hub is full, or `WatchExists` if `id_` is in use.
+        Raise `TooManyWatches` if `watches_max` is reached, or `WatchExists` if `id_` is in use.
         """
         if id_ is not None:
             check_whole("id", id_, 0)

@@ -1,9 +1,10 @@
-"""A simulated cluster in virtual time: seeded fault injection, and invariants at every step.
+"""A cluster simulator with virtual time, seeded fault injection and invariant checks.
 
 `Cluster` runs members (`n1`, `n2`, ...) on a simulated network. `Cluster` can run any state machine
 that follows the contract in the `memberlist` package's docstring. To run a state machine that wraps
-a `Memberlist`, pass `make=` and `view=`. The same seed produces the same run, and a state machine
-cannot distinguish the simulator from a real driver.
+a `Memberlist`, pass a factory as `make=`, and a function that returns the wrapped `Memberlist` as
+`view=`. The same seed produces the same run, and a state machine cannot distinguish the simulator
+from a real driver.
 
     start(5) / add("n6") / join("n6", "n1")     start and join members
     call(name, "leave") ...                     call any input method by name
@@ -13,7 +14,7 @@ cannot distinguish the simulator from a real driver.
     machine(name) / events(kind) / converged() / informed(name) / detections / digest()
 
 `memberlist.testing.strategies` lets Hypothesis generate the faults and calls, and shrink a failing
-scenario to a few steps. `memberlist.testing.tracing` records a run.
+scenario to a few steps. `memberlist.testing.tracing` writes a trace of a simulation run.
 
 >>> cluster = Cluster(seed=1)
 >>> names = cluster.start(5)

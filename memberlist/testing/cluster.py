@@ -1,9 +1,9 @@
 """Members on a simulated network: addresses, streams, crashes, restarts and measurements.
 
 The simulator can run any state machine that follows the contract in the `memberlist` package's
-docstring, including one that wraps a `Memberlist`. It executes `SendDatagram`, `OpenStream`,
-`SendStream`, `CloseStream` and `SendMessage`, and treats all other outputs as events. Link faults
-are in network.py, and the invariants are in invariants.py.
+docstring, including one that wraps a `Memberlist`. The simulator executes the outputs
+`SendDatagram`, `OpenStream`, `SendStream`, `CloseStream` and `SendMessage`, and treats all other
+outputs as events. Link faults are in network.py, and the invariants are in invariants.py.
 """
 
 from __future__ import annotations
@@ -41,11 +41,11 @@ class Birth:
     """The arguments for the factory that creates one member's state machine.
 
     Attributes:
-        name: The member's name in the protocol.
+        name: The name that the member announces to its peers.
         address: The member's address; `(name, 0)` in a cluster whose members are addressed by name.
         config: The cluster's configuration.
         rng: The member's own random generator.
-        now: The current time.
+        now: The current virtual time, in seconds.
         incarnation: The member's incarnation before its restart, or 0 if no incarnation was saved.
         known: The members to consider alive at startup, which may include this member.
     """
@@ -61,14 +61,15 @@ class Birth:
 
 @define
 class Detection:
-    """How one member's crash was detected; times are seconds after the crash.
+    """The detection times of one member's crash; all but `since` are in seconds after the crash.
 
     Attributes:
         since: When the member crashed, in seconds on the cluster's clock.
         suspected: When the crashed member was first suspected, or None.
         failed: When the crashed member was first reported dead, or None.
         everybody: When all running members had reported the failure, or None.
-        informed: The times at which the other members reported the failure, earliest first.
+        informed: Maps the name of each member that reported the failure to the time of its report,
+            earliest first.
     """
 
     since: float
@@ -99,16 +100,16 @@ class Cluster(Network):
         trace: Each event as `(time, name, event)`; empty if the cluster was created with
             `trace=False`.
         messages: The number of datagrams sent, including lost datagrams.
-        bytes: The total size of those datagrams' payloads.
+        bytes: The total payload size of all sent datagrams, in bytes.
         connections: The simulated TCP connections, with the counters `opened` and `bytes`.
         false_positives: The number of `MemberFailed` events about running members that are not in
             `disturbed`, summed over all reporting members.
-        false_positives_at_healthy: The number of false positives whose reporting member is not in
-            `disturbed` either.
+        false_positives_at_healthy: The number of false positives that were reported by a member
+            that is not in `disturbed`.
         false_verdicts: The number of false positives that the reporting member declared itself,
             instead of learning of them by gossip.
-        false_verdicts_at_healthy: The number of false verdicts whose reporting member is not in
-            `disturbed`.
+        false_verdicts_at_healthy: The part of `false_verdicts` that was declared by members that
+            are not in `disturbed`.
         detections: For each crashed member, how the crash was detected.
         disturbed: Members that ever crashed, paused, left, or were slowed or cut off.
     """
@@ -138,15 +139,15 @@ class Cluster(Network):
             latency: Minimum and maximum time in seconds that a packet takes.
             buffer: Maximum number of packets buffered for a paused member; further packets are
                 lost.
-            chunk: Maximum number of bytes of a stream that are delivered together.
+            chunk: Maximum number of stream bytes that one `stream_received` call delivers.
             trace: Whether to record all events, and a checksum of all data that is sent.
             check: Whether to check invariants at every step.
             check_every: The number of steps between calls of a state machine's `check_invariants`;
                 0 disables the calls.
             view: Given a state machine that `make` created, returns the `Memberlist` inside it.
             on_event: Called with a member's name and each event of that member, after the event was
-                recorded. The callback may call the cluster's methods, but must not crash that
-                member.
+                recorded. The callback may call the cluster's methods, but must not crash the member
+                that emitted the event.
             by_name: If True, members are addressed by name instead of by IP address, and
                 communicate only through `SendMessage` effects. Messages are lost, duplicated and
                 delayed like packets.
@@ -223,7 +224,7 @@ class Cluster(Network):
     def disagreement(self, among: Iterable[str] | None = None) -> str:
         """Describe the first stale, missing or extra member record; return "" if there is none.
 
-        Each member's record of a peer is compared with that peer's own record.
+        Each member's record of a peer is compared with the record that the peer has of itself.
 
         Complexity: O(n^2).
 
@@ -269,8 +270,9 @@ class Cluster(Network):
 
         Args:
             count: The number of members.
-            warm: If True, the members start with a shared member list. If False, they join the
-                first member, and the simulation runs until they converge.
+            warm: If True, each new member starts with all new members in its member list. If False,
+                the new members join the first new member, and the simulation runs until all member
+                lists agree.
             within: The timeout for convergence, in seconds.
 
         Raises:
@@ -307,10 +309,10 @@ class Cluster(Network):
         """Start one member and return its name.
 
         Args:
-            name: The member's name in the simulation. It is also the name in the protocol, unless
-                `called` is given.
-            called: The member's name in the protocol. Two members with the same name cause a name
-                conflict.
+            name: The member's name in the simulation. The member also announces this name to its
+                peers, unless `called` is given.
+            called: The name that the member announces to its peers. Two members that announce the
+                same name cause a name conflict.
             address: The member's address. None assigns a new address.
             incarnation: The member's saved incarnation from before a restart, if there is one.
             known: The members to consider alive at startup.
@@ -333,7 +335,7 @@ class Cluster(Network):
         return name
 
     def join(self, name: str, *seeds: str) -> Any:
-        """Make member `name` join the members named in `seeds`; return the result of its `join`."""
+        """Call `join` on the member `name` with the addresses of `seeds`; return the result."""
         self.expect(*seeds)
         return self.call(name, "join", [self._addresses[seed] for seed in seeds])
 
@@ -342,7 +344,7 @@ class Cluster(Network):
 
         Raises:
             ValueError: No member with that name is running.
-            AttributeError: The state machine has no such input.
+            AttributeError: The member's state machine has no input method named `method`.
         """
         self.expect(name, running=True)
         self.expect_input(name, self.machines[name], method)
@@ -370,7 +372,8 @@ class Cluster(Network):
 
         Args:
             name: The member.
-            remembered: Whether the member continues from its last incarnation.
+            remembered: Whether the member is given the incarnation number that it had when it
+                crashed.
             address: A new address. None keeps the previous address.
         """
         self.expect(name)
@@ -396,7 +399,11 @@ class Cluster(Network):
     # --- outputs
 
     def route(self, name: str, output: Any) -> None:  # noqa: C901 - one case for each effect
-        """Execute an effect, or record and count an event and pass it to `on_event`."""
+        """Handle one output of the member `name`.
+
+        An I/O request is performed on the simulated network. Any other output is an event, which is
+        recorded and passed to `on_event`.
+        """
         if type(output) is SendDatagram:
             data = output.data
             self.messages += 1

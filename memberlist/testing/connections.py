@@ -1,12 +1,13 @@
 """Simulated TCP connections between two hosts.
 
 This module simulates both endpoints of each connection, the order of the bytes, half-closed
-connections, and the effects of a crash, a pause or a cut link. It does not interpret the bytes.
-Only the simulator uses this module.
+connections, and the effects of a crash, a pause or a cut link. The module does not interpret the
+transmitted bytes. Only the simulator uses this module.
 
 A connection delivers all bytes in order, and packet loss only delays the delivery. If a cut link
-drops a segment, the connection stalls permanently, and only the state machines' own deadlines end
-it. A paused process still accepts connections, because the kernel completes the handshake.
+drops a segment, the connection stalls permanently, and a state machine must close the connection
+after a timeout. A paused process still accepts connections, because the kernel completes the
+handshake.
 """
 
 from __future__ import annotations
@@ -29,14 +30,17 @@ class End:
     """One side of a connection.
 
     Attributes:
-        name: The name of the state machine.
+        name: The name of the state machine that owns this side of the connection.
         machine: The state machine itself. A restarted state machine with the same name is not
             notified of this connection.
-        number: The state machine's stream number; None until the connection is accepted.
+        number: The number by which the state machine identifies the stream. On the accepting side,
+            the number is None until the connection is accepted.
         peer: The other end of the connection; None until the connection is accepted.
         sending: Whether this side may still write.
         receiving: Whether this side may still be notified of data or of the end of the stream.
-        clock: The earliest time at which bytes that are written now can arrive.
+        clock: The arrival time, in virtual seconds, of the last segment that this side sent. Later
+            segments never arrive earlier. The value is `inf` after a cut link has dropped a
+            segment.
     """
 
     name: str
@@ -61,7 +65,7 @@ class Connections:
 
         Args:
             network: The `Network` of the state machines.
-            chunk: Maximum number of bytes that are delivered together.
+            chunk: Maximum number of bytes that one `stream_received` call delivers.
         """
         self.opened = self.bytes = 0
         self._network = network
@@ -75,7 +79,11 @@ class Connections:
     # --- effects of machines
 
     def open(self, name: str, output: OpenStream, to: str, source: Address) -> None:
-        """Connect to `to`; an attempt across a cut link or to an unknown name gets no response."""
+        """Open a connection from the member `name` to the member `to`.
+
+        If the link is cut, the attempt fails after `output.timeout` seconds. If `to` is not
+        running, the connection is refused.
+        """
         self.opened += 1
         network = self._network
         end = End(name, network.machines[name], output.stream)
@@ -86,7 +94,7 @@ class Connections:
             network.at(network.now + output.timeout, self._ended, name, end, None)
 
     def write(self, name: str, output: SendStream) -> None:
-        """Send bytes, and optionally shut down the sending side."""
+        """Send `output.data` on a stream; if `output.eof` is set, shut down the sending side."""
         end = self._ends.get((name, output.stream))
         if end is None or end.peer is None or not end.sending:
             return
@@ -107,7 +115,7 @@ class Connections:
             self._close(end)
 
     def close_all(self, name: str) -> None:
-        """Close every connection end of a process that exits."""
+        """Close all connection endpoints of the member `name`, whose process is exiting."""
         for end in [end for end in self._ends.values() if end.name == name]:
             self._close(end)
 

@@ -1,6 +1,7 @@
 """Format an output as one line of text, for transcripts and digests.
 
-The line for a packet lists the messages in the packet. Only the simulator uses this module.
+The line for a `SendDatagram` output lists the messages in the packet. Only the simulator uses this
+module.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The safety invariants of a simulated cluster.
 
 A simulation checks these invariants incrementally as it runs, so a step costs the same with ten
-members as with ten thousand. Only the simulator uses this module. The module is independent of
-links, faults and the order of events (cluster.py), so the checks also apply to a recorded run of
+members as with ten thousand. Only the simulator uses this module. The checks do not depend on the
+simulated links, faults and scheduling in cluster.py, so the checks also apply to a recorded run of
 real processes.
 """
 
@@ -26,13 +26,13 @@ from memberlist.outputs import (
 )
 from memberlist.testing.describe import describe
 
-#: One input may produce at most this many outputs, plus one output for each known member.
+#: One input may produce at most this many outputs, plus one for each member that ever existed.
 OUTPUTS_MAX: Final = 200
 #: The maximum number of outputs and records that are monitored for mutation at a time.
 WATCHED_MAX: Final = 512
 
-#: The events that carry a member's record, and whether that record must be newer than the previous
-#: record.
+#: Maps each event class that carries a member's record to whether the record's incarnation must be
+#: greater than the incarnation that was last reported for that member.
 _MUST_BE_NEWER: Final[dict[type, bool]] = {
     MemberJoined: False,  # Unless the member was gone before; see `_check_record`.
     MemberUpdated: False,
@@ -58,15 +58,17 @@ class InvariantBroken(AssertionError):
 
 
 class Invariants:
-    """The checks of one run. Call `saw` with every output, and `stepped` after every input.
+    """The invariant checker of one simulation run.
+
+    Call `saw` with every output of a state machine, and `stepped` after every input.
 
     | rule | meaning |
     |---|---|
     | `incarnation` | a member's incarnation never decreases, in its own record or at any peer |
     | `resurrection` | a dead, left or suspect member becomes alive only with a newer incarnation |
     | `datagram-size` | no packet exceeds the configured size |
-    | `mutation` | no output and no shared record is changed after it was polled |
-    | `bounded` | no input causes a flood of outputs; no table has more members than ever existed |
+    | `mutation` | no polled output and no shared member record is ever modified |
+    | `bounded` | outputs per input are limited; no member list has more members than ever existed |
     | `busy` | after an input, no deadline is in the past |
     """
 
@@ -93,7 +95,11 @@ class Invariants:
         self._kept: list[tuple[Node, object]] = []
 
     def born(self, name: str, *, called: str, known: tuple[Node, ...] = ()) -> None:
-        """Start tracking a new member, whose initial member list is the shared roster `known`."""
+        """Start tracking a new or restarted member, whose initial member list is `known`.
+
+        `name` identifies the member in the simulation, and `called` is the name that the member
+        announces to its peers.
+        """
         self._names.add(called)
         self._records.pop(name, None)
         self._own.pop(name, None)
@@ -154,10 +160,10 @@ class Invariants:
                 raise InvariantBroken("bounded", f"{name} lists more members than ever existed")
 
     def finish(self) -> None:
-        """Run a final mutation check on all monitored outputs and records.
+        """Run a final mutation check on the most recent outputs and the initial member records.
 
         Raises:
-            InvariantBroken: An output or a record was changed.
+            InvariantBroken: An output or a member record was modified after it was created.
         """
         for thing, before in (*self._watched, *self._kept):
             self._check_watched(thing, before)

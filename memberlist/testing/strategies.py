@@ -1,8 +1,9 @@
 """Hypothesis strategies for faults: scenarios for property tests, and a stateful test to subclass.
 
-This module generates the steps of a scenario, and checks recovery after the last step. For that
-check, all faults are removed, all members join the first member, and the cluster must converge.
-This is the only module of the package that needs `hypothesis`, so no other module imports it.
+This module generates the steps of a scenario, and checks recovery after the last step. To check
+recovery, all faults are removed and all members join the first member; then the cluster must
+converge. This is the only module of the package that needs `hypothesis`, so no other module imports
+it.
 
 A property test for a state machine that wraps a `Memberlist`:
 
@@ -79,8 +80,8 @@ def calls(method: str, *args: SearchStrategy[Any], members: int = MEMBERS) -> Se
     """Return a strategy for steps that call the input `method` on an arbitrary member.
 
     Args:
-        method: The input's name.
-        args: A strategy for each argument except the time, which is appended automatically.
+        method: The name of the state machine's input method.
+        args: A strategy for each argument except `now`, which is appended automatically.
         members: The number of members.
     """
     return st.builds(Call, _names(members), st.just(method), st.tuples(*args))
@@ -100,7 +101,10 @@ def faults(members: int = MEMBERS) -> SearchStrategy[Step]:
 
 
 def _one_of(*groups: SearchStrategy[Step]) -> SearchStrategy[Step]:
-    """Return a strategy that weights all `groups` equally; `st.one_of` would flatten them."""
+    """Return a strategy that chooses each strategy in `groups` with equal probability.
+
+    `st.one_of` would instead flatten nested alternatives, and so favour the larger groups.
+    """
     return st.integers(0, len(groups) - 1).flatmap(groups.__getitem__)
 
 
@@ -110,8 +114,8 @@ def scenarios(
     """Return a strategy for lists of steps: client calls interleaved with faults.
 
     Args:
-        uses: Strategies from `calls`, or strategies for custom steps. On average, half of the steps
-            come from `uses`, and the other half are faults.
+        uses: Strategies for client steps, either returned by `calls` or custom. On average, half of
+            the steps come from `uses`, and the other half are faults.
         members: The number of members.
         steps_max: Maximum number of steps.
     """
@@ -134,7 +138,8 @@ def play(
             converges.
 
     Raises:
-        InvariantBroken: An invariant is broken, or the healed cluster does not converge.
+        InvariantBroken: An invariant is broken, or the cluster does not converge after all faults
+            were removed.
     """
     run = _begun(cluster, members)
     for step in scenario:

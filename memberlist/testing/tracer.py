@@ -1,18 +1,19 @@
 """Trace records of a simulated cluster, as plain dicts that can be written as JSON.
 
 All simulators and real nodes use this format, so each package with a simulator has an identical
-copy of this file. The package's `tracing.py` adds the contents of messages and states. Every record
-has `time` (seconds), `node` (a node's name, or "" for the whole cluster) and `kind`:
+copy of this file. The package's `tracing.py` defines the protocol-specific fields of `message` and
+`state` records. Every record has `time` (seconds), `node` (a node's name, or "" for the whole
+cluster) and `kind`:
 
 | kind | meaning | additional fields |
 |---|---|---|
 | `started` | the node's process starts | |
-| `ended` | the node's process crashes | `recorded`: true if only the recording stopped |
+| `ended` | the node's process crashes | `recorded`: true if tracing ended without a crash |
 | `paused`, `resumed` | the node is paused, or is resumed | |
 | `cut` | the one-way link from the node to `to` is cut | `to` |
 | `parted` | a partition begins | `sides`: maps node names to group numbers |
 | `healed` | all links are restored | |
-| `message` | the node sends a message | `to`, `type`, `arrives` (None if lost), message fields |
+| `message` | the node sends a message | `to`, `type`, `arrives` (time; None if lost), its fields |
 | `event` | the node's state machine emits an event | `type`, the event's fields |
 | `state` | the node's state changes | the fields that changed |
 | `broken` | an invariant is violated | `rule`, `why` |
@@ -42,7 +43,8 @@ class Tracer:
         message: Returns the record fields for a message, given the name and the arguments of the
             input method that delivers the message.
         state: Returns the record fields for a node's current state, given the node's name.
-        effects: The class names of the outputs that are effects, and so get no `event` record.
+        effects: The class names of the outputs that are I/O requests rather than events. No `event`
+            record is written for these outputs.
     """
 
     def __init__(

@@ -18,15 +18,16 @@ from memberlist.testing.cluster import Cluster
 from memberlist.testing.describe import describe
 from memberlist.testing.tracer import Record, Tracer
 
-#: Outputs that are not events.
+#: The class names of the outputs that are I/O requests, for which no `event` record is written.
 EFFECTS = ("SendDatagram", "OpenStream", "SendStream", "CloseStream")
 
 
 def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
     """Start tracing a cluster; `memberlist.testing.tracer` describes the record format.
 
-    The state of a member is its `incarnation` and its `health` score. A packet has the `type` of
-    its first message, and the text of all messages in `parts`.
+    A `state` record contains the member's `incarnation` and its local `health` score (higher is
+    less healthy). In the record of a packet, `type` is the type of the packet's first message, and
+    `parts` describes each message.
     """
 
     def state(name: str) -> Record:
@@ -43,7 +44,10 @@ def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
 
 
 def packet(data: bytes) -> Record:
-    """Return the messages in a packet, or only the type `Packet` if the packet is encrypted."""
+    """Return the trace fields `type` and `parts`, which describe the messages in a packet.
+
+    If the packet cannot be decoded, for example because it is encrypted, `type` is "Packet".
+    """
     text = describe(SendDatagram(("", 0), data)).partition("[")[2][:-1]
     kind = text.partition(" ")[0]
     return {"type": kind if kind.isalpha() else "Packet", "parts": text.split(" + ")}

@@ -2,7 +2,8 @@
 
 `Cluster` runs servers (`n1`, `n2`, ...) against a simulated network, disks and clocks. The same
 seed reproduces the same run. The cluster can run any state machine with the sans-I/O interface of
-`Raft`, including a state machine that wraps a `Raft` (`make=`, `view=`).
+`Raft`, including a state machine that wraps a `Raft`. For such a wrapper, pass a factory as
+`make=`, and a function that returns the wrapped `Raft` as `view=`.
 
     start(3) / add("n4")            start a new cluster, or add a server without a cluster
     elect() / elect("n2")           run until a leader is elected
@@ -16,11 +17,12 @@ seed reproduces the same run. The cluster can run any state machine with the san
 
 `Chaos(seed).play()` injects random faults, then heals the cluster and checks that it recovers.
 `make=`, `application=` and `use=` supply a custom state machine, application and client operation.
-With `raft.testing.strategies`, Hypothesis chooses the steps and shrinks a failure.
-`raft.testing.tracing` records a run.
+With `raft.testing.strategies`, Hypothesis chooses the steps and shrinks a failing scenario.
+`raft.testing.tracing` writes a trace of a simulation run.
 
-To test a custom storage, use `STORAGE_CHECKS`, and `check_crashes` with `SimulatedDisk`.
-`raft.wal.WalStorage` (also exported here as `WalDriver`) passes both kinds of check.
+To test a custom storage implementation, run the conformance checks in `STORAGE_CHECKS`, and test
+crash recovery with `check_crashes` and `SimulatedDisk`. `raft.wal.WalStorage` (also exported here
+as `WalDriver`) passes both kinds of check.
 
 >>> cluster = Cluster(seed=1)
 >>> names = cluster.start(3)

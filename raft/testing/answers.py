@@ -10,7 +10,7 @@ from typing import Any
 
 
 class Answers:
-    """The result of `Application.apply` for each index, from the first server that applied it.
+    """The result of `Application.apply` for each log index, from the first server to apply it.
 
     Results are compared with `==`. Instances of a class without `__eq__` are not compared.
     """
@@ -21,7 +21,11 @@ class Answers:
         self._first: dict[int, tuple[str, Any]] = {}
 
     def differ(self, name: str, index: int, answer: Any) -> str:
-        """Describe how `answer` differs from the first result recorded for `index`; "" if equal."""
+        """Describe how `answer` differs from the first result for the log entry at `index`.
+
+        Return "" if the results are equal or cannot be compared. If `answer` is the first result
+        for the entry, record it and return "".
+        """
         first = self._first.get(index)
         if first is None:
             self._first[index] = (name, _kept(answer))

@@ -41,7 +41,8 @@ from raft.testing.mixes import Mix, draw_config
 from raft.testing.progress import check_agreement, check_rest, standing
 from raft.testing.wal_disk import WalDisk
 
-#: A function that runs client operations at a server. Its result is recorded in `Chaos.told`.
+#: A function that runs client operations at a server. The function's return value is recorded in
+#: the run's log, `Chaos.told`.
 Use: TypeAlias = Callable[[Cluster, str, Random], object]
 #: The `Config` fields that a chaos run changes when it reloads a running server.
 RELOADED = (
@@ -65,7 +66,7 @@ class Chaos:
 
     Attributes:
         seed: The seed that determines the whole run.
-        mix: The parameters generated from the seed.
+        mix: The run's parameters (settings, fault rates and step weights), generated from the seed.
         cluster: The cluster under test.
         told: A log of the run's most recent steps and their results. The log includes the servers'
             outputs if the constructor's `tell` is true.
@@ -88,17 +89,18 @@ class Chaos:
 
         Args:
             seed: The seed that determines the whole run.
-            steps: Number of state machine inputs after which fault injection stops.
-            theme: A theme of `raft.testing.mixes.THEMES`; a random theme if None.
+            steps: Fault injection stops once the servers have handled this many inputs in total.
+            theme: A key of `raft.testing.mixes.THEMES`, which determines the kinds of step that are
+                most frequent. None selects a random theme.
             make: Creates one server's state machine. If the state machine lacks an optional input
                 method of `Raft`, the run skips the steps that would call that method.
             view: Returns the `Raft` inside a custom state machine.
             application: Creates the application of each server.
-            use: A client operation to run instead of random proposals. It is called with the
-                cluster, the name of a running server, and a `Random`. If the operation raises a
+            use: A client operation to run instead of random proposals. The operation is called with
+                the cluster, the name of a running server, and a `Random`. If the operation raises a
                 `RaftError`, the error is logged as the step's result and the run continues.
             on_output: Called with the server's name and each output, as in `Cluster`.
-            tell: Whether to record the servers' outputs in `told`.
+            tell: Whether to include the servers' outputs in the run's log, `told`.
         """
         self.seed = seed
         self._use = use
@@ -202,7 +204,7 @@ class Chaos:
         return self._rng.choice(names) if names else None
 
     def _victim(self) -> str | None:
-        """Return a random running server, preferring the leader with probability `mix.aim`."""
+        """Return the leader with probability `mix.aim`, and otherwise a random running server."""
         cluster = self.cluster
         if self._rng.random() < self.mix.aim and cluster.leader is not None:
             return cluster.leader
@@ -328,7 +330,10 @@ class Chaos:
         return self._order(self._awake_leader(), "quiesce")
 
     def _reload(self) -> str | None:
-        """Reload a server with new random limits. A restart restores the old limits."""
+        """Reload a random server with random values for the `Config` fields in `RELOADED`.
+
+        A restart of the server restores its original values.
+        """
         name = self._any()
         if name is not None and self.cluster.has_input(name, "reload"):
             self._load(name, draw_config(self._rng, tiny=False, leases=False))
@@ -373,7 +378,8 @@ class Chaos:
     def _draw_change(self, leader: str) -> Change:
         """Choose a random membership change.
 
-        A full voter is removed or demoted only if at least two full voters remain.
+        A voter is removed or demoted only if at least two voters that are not witnesses remain.
+        Witnesses are never changed.
         """
         rng, names = self._rng, self.cluster.names
         configuration = self.cluster.machine(leader).configuration
@@ -427,7 +433,7 @@ class Chaos:
     # --- recovery
 
     def _heal_all(self) -> None:
-        """Stop all faults. Servers that are not needed for a quorum may stay down."""
+        """Remove all faults, but possibly leave down servers that no quorum needs."""
         cluster = self.cluster
         self._tell("heal everything")
         cluster.heal()
@@ -514,7 +520,10 @@ class Chaos:
             )
 
     def _use_once_more(self) -> LogId | None:
-        """Submit one last request; return its `LogId`, or None if a custom `use` submitted it."""
+        """Submit a final client request at the leader, and return its `LogId`.
+
+        If the run has a custom client operation (`use`), call that operation and return None.
+        """
         cluster = self.cluster
         if self._use is None:
             return cluster.propose(b"last")[0]

@@ -101,8 +101,8 @@ class Cluster(Network):
             wire: Whether each message is encoded and decoded with `raft.codec` before delivery.
             trace: Whether to record events in `trace`.
             check: Whether to check invariants after every step.
-            check_every: The expensive invariant checks run on a server once per this many of its
-                steps; 0 disables those checks.
+            check_every: The number of inputs that a server handles between two runs of the
+                expensive invariant checks; 0 disables the expensive checks.
             application: Creates a server's application each time the server starts.
             make_disk: Creates a server's disk from a random number generator; `Disk` if None.
             view: Returns the `Raft` inside a custom state machine.
@@ -110,7 +110,8 @@ class Cluster(Network):
                 processed.
             on_input: Called before each input other than `handle_timeout`. The callback receives
                 the server's name, the method name and the arguments.
-            streaming: Whether snapshots are streamed through files (`Birth.snapshots`).
+            streaming: Whether snapshots are stored in files and transferred in chunks, instead of
+                being held in memory. `make` receives the files as `Birth.snapshots`.
         """
         super().__init__(seed, latency=latency, buffer=buffer)
         self.config = config or Config()
@@ -208,7 +209,7 @@ class Cluster(Network):
     def agreed(self, among: Iterable[str] | None = None) -> bool:
         """Return whether there is a leader, and all running members have applied its whole log.
 
-        If `among` is given, only the logs of the members that it names are compared.
+        If `among` is given, only the members named in `among` are compared with the leader.
         """
         leader = self.leader
         if leader is None or not self.leads(leader):
@@ -271,9 +272,10 @@ class Cluster(Network):
         witnesses: Iterable[str] = (),
         on: Iterable[str] | None = None,
     ) -> None:
-        """Call `bootstrap` on the servers in `on`, or on all voters if `on` is None.
+        """Bootstrap a cluster whose initial members are `voters` and `learners`.
 
-        The servers must already be running.
+        `bootstrap` is called on the servers in `on`, or on all voters if `on` is None. Those
+        servers must already be running.
         """
         configuration = Configuration(voters=voters, learners=learners, witnesses=witnesses)
         if self.invariants is not None:
@@ -330,7 +332,7 @@ class Cluster(Network):
             self._arm(name, self.machines[name])
 
     def set_sync(self, name: str, sync: tuple[float, float] | None) -> None:
-        """Set the minimum and maximum sync duration of one disk; None restores the default."""
+        """Set the (minimum, maximum) seconds that a server's fsync takes; None for the default."""
         self.expect(name)
         if sync is None:
             self._syncs.pop(name, None)
@@ -349,7 +351,7 @@ class Cluster(Network):
 
         Raises:
             ValueError: No server with that name is running.
-            AttributeError: The state machine has no such input.
+            AttributeError: The server's state machine has no input method named `method`.
         """
         self.expect(name, running=True)
         self.expect_input(name, self.machines[name].machine, method)
@@ -404,7 +406,7 @@ class Cluster(Network):
         return found
 
     def read(self, name: str, *, lease: bool = False) -> int:
-        """Begin a linearizable read at the server `name`, and return the read's number.
+        """Begin a linearizable read at the server `name`, and return the read's ID.
 
         The simulator checks the read's result and records the result in `trace`.
         """
@@ -412,7 +414,10 @@ class Cluster(Network):
         return number
 
     def compact(self, name: str) -> int:
-        """Take a snapshot of a server's application and compact its log; return the index."""
+        """Take a snapshot of a server's application and compact the server's Raft log.
+
+        Return the log index of the snapshot.
+        """
         self.expect(name, running=True)
         host = self.machines[name]
         data, files = host.application.snapshot(), self.disks[name].snapshots
@@ -421,7 +426,7 @@ class Cluster(Network):
         return index
 
     def checkpoint(self, name: str) -> None:
-        """Make the state of a server's application durable."""
+        """Save a server's application state and applied index to the server's disk."""
         self.expect(name, running=True)
         host = self.machines[name]
         self.disks[name].checkpoint(host.applied, host.application.snapshot())
@@ -434,7 +439,7 @@ class Cluster(Network):
     # --- process startup
 
     def _begin(self, name: str) -> None:
-        """Start a new process of a server from its disk."""
+        """Start a new process for the server `name`, from the state on the server's disk."""
         disk, clock = self.disks[name], self._clocks[name]
         stored = disk.stored()
         if disk.snapshots is not None:
@@ -466,7 +471,7 @@ class Cluster(Network):
     # --- the kernel's hooks
 
     def give(self, name: str, method: str, args: tuple[Any, ...], **options: Any) -> Any:
-        """Call a server's input method and route the outputs; return the method's result.
+        """Call a server's input method and process the outputs; return the method's result.
 
         The result is None if the server is paused or is not running.
         """
@@ -492,7 +497,10 @@ class Cluster(Network):
         return number
 
     def pump(self, name: str) -> None:
-        """Check a server's invariants after an input, and process its outputs now or later."""
+        """Check a server's invariants after an input, and process the server's outputs.
+
+        If `poll_delay` is set, the outputs may be processed after a random delay.
+        """
         self.steps += 1
         host = self.machines[name]
         if self.invariants is not None:
@@ -580,7 +588,7 @@ class Cluster(Network):
         self.give(name, "persisted", (seq,))
 
     def _read_chunk(self, name: str, host: Host, request: SnapshotChunkRequested) -> None:
-        """Read a chunk of a streamed snapshot for a leader."""
+        """Read the requested chunk of a snapshot file, and pass it to the leader `name`."""
         if host.is_over or self.held(name, self._read_chunk, name, host, request, lossy=False):
             return
         files = self.disks[name].snapshots
@@ -588,7 +596,7 @@ class Cluster(Network):
         self.call(name, "snapshot_chunk_read", request, files.read_chunk(request))
 
     def _contents(self, name: str, snapshot: Snapshot) -> bytes:
-        """Return the application's state in a snapshot, streamed or not."""
+        """Return the application state in a snapshot, reading the snapshot's file if it has one."""
         files = self.disks[name].snapshots
         return bytes(snapshot.data) if files is None else b"".join(files.read(snapshot))
 

@@ -20,7 +20,7 @@ from raft.stored import HardState, Snapshot
 _BYTES_SHOWN = 24
 _ENTRIES_SHOWN = 6
 
-#: A field is omitted if it has the value listed here.
+#: The description of a message omits each field that has the value listed here.
 _DEFAULTS: dict[str, object] = {
     "hint_index": 0,
     "hint_term": 0,
@@ -76,7 +76,7 @@ def _persist(persist: Persist) -> str:
 
 
 def _entries(entries: Entries) -> str:
-    """Format entries as term/index and payload. A long sequence is abbreviated."""
+    """Format each log entry as term/index and payload, up to `_ENTRIES_SHOWN` entries."""
     shown = []
     for entry in entries[:_ENTRIES_SHOWN]:
         place = f"{entry.term}/{entry.index}"

@@ -1,8 +1,8 @@
 """A simulated server's disk, which tracks which `Persist`s are durable and which are unsynced.
 
 This module decides what survives a crash. Unlike `raft.wal`, the module does not encode data as
-bytes, so a `Persist` survives either completely or not at all. The invariants compare the
-protocol's messages with the durable state.
+bytes, so a `Persist` survives either completely or not at all. The invariant checker compares the
+messages that a server sends with the durable state on its disk.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ class Disk:
         hard_state: The durable term, vote and commit index.
         snapshot: The durable snapshot, or None.
         pending: `Persist`s that were written and are not durable yet, oldest first.
-        applied: Index up to which the application's own state is durable.
+        applied: The last log index that the application state saved by `checkpoint` includes; 0 if
+            there was no checkpoint.
         is_liar: Whether this disk has ever lost durable entries through a call of `lose`.
         state: The application state that `checkpoint` saved; None if there was no checkpoint.
         snapshots: The files of streamed snapshots; None if the server does not stream snapshots.
@@ -86,7 +87,7 @@ class Disk:
         return seq
 
     def checkpoint(self, index: int, state: bytes) -> None:
-        """Save the application's own state durably."""
+        """Durably save the application's `state`, which includes the log entries up to `index`."""
         self.applied, self.state = index, state
 
     def crash(self, rng: Random) -> None:
@@ -96,13 +97,13 @@ class Disk:
             self.pending.clear()
 
     def lose(self, index: int) -> None:
-        """Lose the durable entries after `index`, as a faulty disk would."""
+        """Delete the durable log entries after `index`, as a faulty disk would."""
         assert self._base <= index
         self.is_liar = True
         del self._entries[index - self._base :]
 
     def stored(self) -> Stored:
-        """Return the state that a server starts from."""
+        """Return the durable state, from which a server starts or restarts."""
         entries = Entries.of(self._entries) if self._entries else NO_ENTRIES
         return Stored(
             hard_state=self.hard_state,
@@ -125,7 +126,7 @@ class Disk:
             self._entries.extend(entries)
 
     def _keep_snapshot(self, snapshot: Snapshot, truncate_from: int) -> None:
-        """Replace the snapshot, and drop the entries that it covers except the last `trailing`."""
+        """Store a new snapshot, and drop all but the last `trailing` log entries that it covers."""
         foreign = truncate_from and self.term_at(snapshot.index) != snapshot.term
         self.snapshot = snapshot
         if truncate_from:

@@ -1,6 +1,7 @@
 """One process of a simulated server: its state machine, its clock and its application.
 
-`Host` acts as the driver between the network and the state machine.
+`Host` passes inputs from the simulated network to the state machine, and converts between
+simulation time and the server's clock.
 """
 
 from __future__ import annotations
@@ -59,8 +60,8 @@ class Application(Protocol):
 class Journal:
     """The default application of a cluster, which records the commands that it applies.
 
-    A custom state machine applies entries and takes snapshots itself. A journal cannot parse those
-    snapshots, so restoring such a snapshot sets the journal's `digest` to None.
+    A state machine that wraps `Raft` may apply entries and take snapshots itself. A `Journal`
+    cannot parse those snapshots, so restoring one of them sets the journal's `digest` to None.
 
     Attributes:
         count: Number of commands applied.
@@ -98,7 +99,7 @@ class Journal:
         return head + bytes(min(self.count, 500))
 
     def restore(self, data: bytes) -> None:
-        """Restore a snapshot. If a `Journal` did not create it, `digest` becomes None."""
+        """Restore a snapshot; set `digest` to None if the snapshot is not from a `Journal`."""
         self.recent = []
         count = int.from_bytes(data[:8], "big")
         if data[12:] == bytes(min(count, 500)) and len(data) >= 12:
@@ -112,7 +113,7 @@ class Clock:
     """A server's monotonic clock, which may run fast or slow, but never backwards.
 
     Attributes:
-        rate: Clock seconds per simulated second.
+        rate: The number of seconds by which the clock advances in one simulated second.
     """
 
     __slots__ = ("_local", "_shared", "rate")
@@ -143,7 +144,7 @@ class Host:
         life: The sequence number of this process among all processes that the cluster has started.
         machine: The state machine that the factory created.
         application: The application that committed entries are applied to.
-        applied: The last index that the application has applied.
+        applied: The index of the last log entry that the application has applied.
         restored: Index of the stored snapshot that the application was restored from at startup.
             The value is 0 if there was no such snapshot, and is reset to 0 by the first
             `SnapshotInstalled`.
@@ -151,8 +152,10 @@ class Host:
         is_over: Whether the process has crashed, and so produces no more outputs.
         is_busy: Whether polling of the outputs is delayed.
         is_writing: Whether a disk sync is in progress.
-        is_late: Whether the state machine's timeout was still due after `handle_timeout`.
-        fuse: The number of outputs after which the process crashes; 0 disables the crash.
+        is_late: Whether the state machine's next deadline was not in the future after the last
+            `handle_timeout`, which violates an invariant.
+        fuse: The number of outputs that remain until the process crashes; 0 if no crash is
+            scheduled.
     """
 
     def __init__(
@@ -187,7 +190,7 @@ class Host:
         self.is_late = due is not None and due <= local
 
     def receive(self, message: Any, now: float) -> None:
-        """Pass the state machine a message."""
+        """Deliver a Raft message to the state machine."""
         self.machine.receive(message, self.clock.local(now))
 
     def persisted(self, seq: int, now: float) -> None:

@@ -3,10 +3,10 @@
 The simulator runs these checks after every step. The checks are incremental, so their cost does not
 grow with the log.
 
-The checks are exact but cheap because they use one table, which maps each (index, term) to the
-entry and the term of the preceding entry. If every log agrees with the table, then by induction two
-logs that match at one index match at all earlier indexes (Log Matching). The other rules can
-therefore compare two logs by checking a single index.
+The checks are exact but cheap because they share one table. For each (index, term), the table holds
+the log entry and the term of the preceding entry. If every log agrees with the table, then by
+induction two logs that match at one index match at all earlier indexes (Log Matching). The other
+rules can therefore compare two logs by checking a single index.
 
 Source: Raft paper figure 3; dissertation 3.6.3 (safety), 4 (membership), 6.4 (reads).
 """
@@ -33,12 +33,13 @@ OUTPUTS_MAX = 4096
 #: after `WATCHED_MAX` more messages have been sampled.
 WATCH_EVERY = 16
 WATCHED_MAX = 64
-#: Number of steps between checks of each server's internal invariants and of follower progress.
+#: Default number of inputs that a server handles between two expensive checks, which cover the
+#: server's internal invariants and a leader's records of its followers' progress.
 EVERY = 8
 
 
-#: For each entry: the preceding entry's term, the payload, the kind and the configuration. The
-#: payload and the kind are None if only witnesses have the entry.
+#: The checker's record of one log entry: the preceding entry's term, the payload, the kind and the
+#: configuration. The payload and the kind are None if only witnesses have the entry.
 _Known: TypeAlias = tuple[int, bytes | None, EntryKind | None, Configuration | None]
 
 
@@ -88,12 +89,12 @@ class Invariants:
     | `leader-completeness` | a new leader has every entry that was ever committed |
     | `state-machine-safety` | every server applies the same entries, each once, without gaps |
     | `monotonic` | term and commit index never decrease; a durable term survives a crash |
-    | `committed-is-durable` | a leader commits entries of its term once a quorum has them on disk |
-    | `configuration-safety` | at most one change is pending; old and new quorums overlap |
+    | `committed-is-durable` | a new commit index is in the leader's term and on a quorum's disks |
+    | `configuration-safety` | at most one pending membership change; old and new quorums overlap |
     | `outcomes` | an entry that was reported as lost is never committed |
     | `reads` | a read sees every entry that any server applied before the read began |
     | `progress` | a leader's match index never exceeds the follower's durable log |
-    | `outbox` | the state that a message reports is durable when it is sent |
+    | `outbox` | a vote or log entry is durable before a message that reports it is sent |
     | `mutation` | a message is not modified after it is sent |
     | `busy` | after `handle_timeout`, the next deadline is in the future |
     | `bounded` | every step has a bounded number of outputs |
@@ -128,7 +129,7 @@ class Invariants:
     # --- startup
 
     def founded(self, configuration: Configuration) -> None:
-        """Record a bootstrap, whose first entry is committed by definition."""
+        """Record the bootstrap configuration as the committed log entry at index 1."""
         self._entries.setdefault((1, 1), (0, b"", EntryKind.CONFIGURATION, configuration))
         self._witnesses.update(configuration.witnesses)
         self.committed.setdefault(1, 1)
@@ -285,7 +286,10 @@ class Invariants:
             index += 1
 
     def _grow(self, life: _Life, name: str, entries: Entries) -> None:
-        """Compare new entries with all entries that ever had the same index and term."""
+        """Add `entries` to the checker's copy of a server's log, and check Log Matching.
+
+        Each entry must equal the entry that any server wrote earlier with the same index and term.
+        """
         log, table = life.log, self._entries
         before = log.get(entries.first_index - 1, 0)
         is_witness = name in self._witnesses
@@ -312,7 +316,7 @@ class Invariants:
             before = entry.term
 
     def _check_snapshot(self, name: str, snapshot: Snapshot) -> None:
-        """Compare a snapshot with the other snapshots at the same index."""
+        """Check that a snapshot matches the committed entry and earlier snapshots at its index."""
         term = self.committed.get(snapshot.index)
         if term != snapshot.term:
             raise InvariantBroken(
@@ -331,7 +335,11 @@ class Invariants:
             )
 
     def _check_changes(self, name: str, machine: Any, life: _Life, entries: Entries) -> None:
-        """Check that each configuration in a log is a safe successor of the previous one."""
+        """Check that each configuration in `entries` safely follows the previous configuration.
+
+        The quorums of the two configurations must overlap, and a leader must not append a
+        configuration while another is pending.
+        """
         changes = [(at, each) for at, each in entries.marks if each is not None]
         for index, configuration in changes:
             previous, earlier = machine.configuration, index - 1
@@ -415,7 +423,7 @@ class Invariants:
         life.applied = snapshot.index
 
     def configurations(self) -> list[Configuration]:
-        """Return the newest committed configuration and all configurations at later indexes."""
+        """Return the newest committed configuration and all uncommitted ones at later indexes."""
         changes = {at: known[3] for at, known in self._entries.items() if known[3] is not None}
         committed = [index for index, term in changes if self.committed.get(index) == term]
         newest = max(committed, default=0)
@@ -430,10 +438,10 @@ class Invariants:
         return [life.configuration for life in self._lives.values()]
 
     def digested(self, name: str, index: int, digest: int) -> None:
-        """Compare an application's state with other servers' states at the same index.
+        """Compare an application's digest with the first digest recorded at the same log index.
 
         Raises:
-            InvariantBroken: The states differ.
+            InvariantBroken: The digests differ.
         """
         if self._digests.setdefault(index, digest) != digest:
             raise InvariantBroken(
@@ -443,7 +451,7 @@ class Invariants:
             )
 
     def lost(self, name: str, ids: LogIds) -> None:
-        """Record proposals that a server reported as lost.
+        """Record proposals that a server reported as lost, meaning that they can never commit.
 
         Raises:
             InvariantBroken: One of the proposals is committed.
@@ -505,7 +513,8 @@ class Invariants:
             name: The server's name.
             life_number: The sequence number of the server's current process.
             machine: The server's `Raft`.
-            is_late: Whether the server's timeout was still due after `handle_timeout`.
+            is_late: Whether the server's next deadline was not in the future after
+                `handle_timeout`, which violates the rule `busy`.
 
         Raises:
             InvariantBroken: The server breaks a rule.
@@ -614,7 +623,7 @@ class Invariants:
             )
 
     def _check_progress(self, name: str, machine: Any) -> None:
-        """Check the progress that a leader records for its followers."""
+        """Check the match index, next index and in-flight limits that a leader has per follower."""
         config, status = machine.config, machine.status()
         for peer in status.peers:
             if not (peer.match < peer.next and peer.match <= status.last_index):

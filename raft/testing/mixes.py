@@ -1,6 +1,6 @@
 """The random parameters of a run: settings, faults, and the frequency of each kind of step.
 
-Each seed gets different parameters, because runs with the same parameters resemble each other
+Each seed gets different parameters, because varied parameters find more bugs than one fixed set
 (swarm testing, Groce et al. 2012). Each set of parameters (a `Mix`) has a theme, which makes
 certain steps frequent. Without themes, some situations would be rare, such as a partitioned leader
 that still receives reads, or a fault during a joint configuration.
@@ -60,21 +60,23 @@ class Mix:
     """The parameters of one run.
 
     Attributes:
-        theme: One of `THEMES`.
-        config: The settings of every server, except for its priority.
+        theme: A key of `THEMES`, which determines the kinds of step that are most frequent.
+        config: The settings of every server. Only the election priority is chosen separately for
+            each server.
         voters: Number of initial voters.
-        spares: Number of servers that may be added later.
+        spares: Number of servers that start outside the cluster and may be added by a membership
+            change.
         witness: Whether one of the initial voters is a witness.
         latency: Minimum and maximum message latency, in seconds.
-        sync: Minimum and maximum duration of a sync, in seconds.
+        sync: Minimum and maximum duration of a disk sync, in seconds.
         poll_delay: Maximum delay before outputs are polled, in seconds.
         fifo: Whether messages between two servers never overtake each other.
         loss: Probability that a message is lost.
         duplication: Probability that a message is delivered twice.
         reordering: Probability that a message is delayed, so that later messages can overtake it.
         aim: Probability that a fault targets the leader, if there is one.
-        pace: Seconds between two steps, on average.
-        rates: Minimum and maximum clock rate.
+        pace: The mean virtual time between two faults or client requests, in seconds.
+        rates: Minimum and maximum speed of a server's clock; 1.0 is the speed of simulated time.
         trailing: Number of log entries that each disk retains although a snapshot covers them.
         wire: Whether each message is encoded and decoded with `raft.codec` before delivery.
         wal: Whether the disks store their data in the format of `raft.wal`.
@@ -103,7 +105,7 @@ class Mix:
 
     @classmethod
     def draw(cls, rng: Random, theme: str | None = None) -> Mix:
-        """Generate a random mix, with a random theme if `theme` is None."""
+        """Generate random parameters for one run, with a random theme if `theme` is None."""
         theme = theme or rng.choice(sorted(THEMES))
         tiny = theme == "tiny"
         config = draw_config(rng, tiny=tiny, leases=theme == "readers")

@@ -37,7 +37,7 @@ class Step(Protocol):
 
 @frozen
 class Crash:
-    """A process crashes."""
+    """A step that crashes the process `name`."""
 
     name: str
 
@@ -50,7 +50,7 @@ class Crash:
 
 @frozen
 class Restart:
-    """A process restarts. If the process is still running, it crashes first."""
+    """A step that restarts the process `name`, after crashing the process if it is running."""
 
     name: str
 
@@ -61,7 +61,7 @@ class Restart:
 
 @frozen
 class Cut:
-    """The link from one state machine to another is cut; the other direction stays open."""
+    """A step that cuts the link from `source` to `to`; the opposite direction is not affected."""
 
     source: str
     to: str
@@ -73,7 +73,7 @@ class Cut:
 
 @frozen
 class Isolate:
-    """A state machine is cut off from all others, in both directions."""
+    """A step that partitions the node `name` from all other nodes, in both directions."""
 
     name: str
 
@@ -84,7 +84,7 @@ class Isolate:
 
 @frozen
 class Heal:
-    """All links work again."""
+    """A step that restores all cut links and ends any network partition."""
 
     def happen(self, cluster: Any) -> None:
         """Restore all links that were cut or partitioned."""
@@ -93,7 +93,7 @@ class Heal:
 
 @frozen
 class Pause:
-    """A process is paused."""
+    """A step that pauses the process `name`."""
 
     name: str
 
@@ -106,7 +106,7 @@ class Pause:
 
 @frozen
 class Resume:
-    """A paused process is resumed."""
+    """A step that resumes the paused process `name`."""
 
     name: str
 
@@ -117,7 +117,7 @@ class Resume:
 
 @frozen
 class Wait:
-    """Time passes."""
+    """A step that advances the virtual clock by `seconds`."""
 
     seconds: float
 
@@ -128,14 +128,14 @@ class Wait:
 
 @frozen
 class Call:
-    """A client call: an input of the named state machine, without its `now` argument."""
+    """A step that calls the input method `method` of the node `name`; `args` excludes `now`."""
 
     name: str
     method: str
     args: tuple[Any, ...] = ()
 
     def happen(self, cluster: Any) -> Any:
-        """Call the input and return its result; return None if the node is crashed or paused."""
+        """Call the method and return its result; return None if the node is crashed or paused."""
         cluster.expect(self.name)
         if self.name in cluster.machines and not cluster.is_paused(self.name):
             return cluster.call(self.name, self.method, *self.args)
@@ -146,7 +146,8 @@ class Call:
 class Asked:
     """A client call and its response.
 
-    `kvstore.testing.Operation(*asked)` converts this record to an entry of a history.
+    `kvstore.testing.Operation(*asked)` converts this record to an operation for the linearizability
+    checker.
 
     Attributes:
         call: The `Call` step.
@@ -161,7 +162,10 @@ class Asked:
     answer: Any = None
 
     def __iter__(self) -> Iterator[Any]:
-        """Yield the node's name, `call` and `called`; after a response, `returned` and `answer`."""
+        """Yield the node's name, `call` and `called`, followed by `returned` and `answer`.
+
+        The last two values are omitted if no response has arrived.
+        """
         yield from (self.call.name, self.call, self.called)
         if self.returned is not None:
             yield from (self.returned, self.answer)
@@ -178,10 +182,11 @@ class Run:
         cluster: A simulated cluster whose nodes have been started.
         refusals: Exception types to suppress when a step raises them. A call that raises such an
             exception is not recorded.
-        pace: Virtual seconds to run after each step, unless the step has a `pace` attribute.
+        pace: The virtual time, in seconds, for which the simulation runs after each step. A step's
+            own `pace` attribute overrides this value.
 
     Attributes:
-        asked: The calls of clients, in order.
+        asked: The client calls and their responses, in the order of the calls.
     """
 
     def __init__(

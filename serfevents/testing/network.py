@@ -29,7 +29,7 @@ def nearest(word: str, words: Iterable[str]) -> str:
 
 
 def check_span(seconds: tuple[float, float], name: str) -> None:
-    """Reject `seconds` unless it is a valid pair of minimum and maximum durations."""
+    """Raise ValueError unless `seconds` is (minimum, maximum) with 0 <= minimum <= maximum."""
     match seconds:
         case (int() | float() as least, int() | float() as greatest) if 0 <= least <= greatest:
             return
@@ -37,7 +37,7 @@ def check_span(seconds: tuple[float, float], name: str) -> None:
 
 
 def check_kind(kind: type) -> None:
-    """Reject a `kind` that is not a class, because no event in a trace could match it."""
+    """Raise TypeError if `kind` is not a class, because no event in a trace could match it."""
     if not isinstance(kind, type):
         raise TypeError(f"kind must be the class of the events, not {kind!r}")
 
@@ -46,13 +46,14 @@ class Network:
     """Named state machines, a virtual clock, faulty links and one queue of scheduled calls.
 
     A state machine is any object with `poll`, `next_timeout`, `handle_timeout` and input methods
-    that take `now` as their last positional argument. Timeouts are scheduled lazily. The queue
-    holds an entry at or before each state machine's deadline, so no step has to scan all state
+    that take `now` as their last positional argument. For each state machine with a deadline, the
+    queue holds a timer that fires at or before the deadline, so no step has to scan all state
     machines. A subclass handles outputs in `route`, and may override `stepped` to inspect a state
     machine after each input.
 
     Attributes:
-        rng: The only source of randomness. It also seeds each state machine's generator.
+        rng: The only source of randomness. Each state machine's random generator is seeded from
+            `rng`.
         now: Virtual seconds since the start.
         machines: The running state machines by name, including paused state machines.
         latency: Minimum and maximum time in seconds that a packet takes.
@@ -87,8 +88,8 @@ class Network:
         self._stopped: set[str] = set()
         # The name of every state machine that was ever started, in order.
         self._entered: dict[str, None] = {}
-        #: Called with the node's name, the kind and the fields of each simulation event; see
-        #: `Tracer`.
+        #: An optional callback that receives the node's name, the kind and the fields of each
+        #: simulation event. `Tracer` sets this callback.
         self.witness: Callable[[str, str, dict[str, Any]], object] | None = None
 
     def route(self, name: str, output: Any) -> None:
@@ -99,7 +100,7 @@ class Network:
         """Inspect a state machine after one of its inputs."""
 
     def disturb(self, *names: str) -> None:
-        """Record that these state machines are affected by a fault from now on."""
+        """Record that a fault affects the named state machines; the base class does nothing."""
 
     def tell(self, name: str, kind: str, **fields: Any) -> None:
         """Report a simulation event to the `witness` callback, if one is set."""
@@ -107,11 +108,11 @@ class Network:
             self.witness(name, kind, fields)
 
     def expect(self, *names: str, running: bool = False) -> None:
-        """Reject unknown names; with `running`, also reject nodes that are not running.
+        """Check that each name belongs to a node that was started and, if `running`, is running.
 
         Raises:
             ValueError: A name is unknown, or its node is not running although `running` is set. The
-                message suggests the closest known name, or a restart.
+                message suggests the closest known name, or calling `restart`.
         """
         for name in names:
             if name not in self._entered:
@@ -146,10 +147,12 @@ class Network:
             latency: Minimum and maximum time in seconds from sending to arrival.
             loss: Probability that a packet is lost.
             duplication: Probability that a packet arrives twice.
-            reordering: Probability that a packet is delayed to up to ten times the maximum latency.
+            reordering: Probability that a packet gets an extra delay of up to nine times the
+                maximum latency, so that later packets can overtake it.
 
         Raises:
-            ValueError: A condition is out of its range.
+            ValueError: A probability is not between 0 and 1, or `latency` is not a valid (minimum,
+                maximum) pair.
         """
         chances = {"loss": loss, "duplication": duplication, "reordering": reordering}
         for name, chance in chances.items():
@@ -196,7 +199,7 @@ class Network:
         self._update_faulty()
 
     def pause(self, name: str, *, timers: bool = False) -> None:
-        """Pause a state machine, and buffer up to `buffer` inputs until it resumes.
+        """Pause a state machine, and queue up to `self.buffer` inputs until it resumes.
 
         Args:
             name: The state machine's name. Pausing a paused state machine has no effect.
@@ -235,8 +238,8 @@ class Network:
     def held(self, name: str, function: Action, *args: Any, lossy: bool = True) -> bool:
         """Return whether `name` is paused; if so, queue `function(*args)` until `name` resumes.
 
-        If `lossy` is true and the buffer is full, the call is dropped, like a datagram. Streams
-        pass `lossy=False`.
+        If `lossy` is true and `self.buffer` calls are already queued, the call is dropped, like a
+        datagram. With `lossy=False`, which suits stream data, the call is always queued.
         """
         waiting = self._held.get(name)
         if waiting is None:
@@ -267,12 +270,12 @@ class Network:
     def at(
         self, time: float, action: Action, name: str, what: Any = None, args: Any = None
     ) -> None:
-        """Call `action(name, what, args)` at `time`."""
+        """Schedule the call `action(name, what, args)` for the virtual time `time`, in seconds."""
         self._count += 1
         heappush(self._queue, (time, self._count, action, name, what, args))
 
     def send(self, source: str, to: str, method: str, args: tuple[Any, ...]) -> None:
-        """Send a packet that calls the input `method` of `to` after the link's latency.
+        """Send a packet from `source` to `to`; on arrival, call `to`'s input `method` with `args`.
 
         The packet may be lost or duplicated.
         """
@@ -310,7 +313,7 @@ class Network:
         return self.machines.pop(name)
 
     def give(self, name: str, method: str, args: tuple[Any, ...], **options: Any) -> Any:
-        """Call the input `method` of `name` now, route the outputs, and return the call's result.
+        """Call an input method of the node `name`, handle the outputs, and return the result.
 
         If the state machine is paused, the call is buffered. The result is None if the state
         machine is paused or is not running.
@@ -325,7 +328,7 @@ class Network:
         return handle
 
     def pump(self, name: str) -> None:
-        """Route all pending outputs of a state machine, and schedule its next timeout."""
+        """Pass each pending output of a state machine to `route`, and schedule its next timeout."""
         machine = self.machines[name]
         while (output := machine.poll()) is not None:
             if self.witness is not None:
