@@ -25,6 +25,7 @@ import (
 	"go.etcd.io/etcd/etcdserver"
 	epb "go.etcd.io/etcd/etcdserver/api/v3election/v3electionpb"
 	lockpb "go.etcd.io/etcd/etcdserver/api/v3lock/v3lockpb"
+	"go.etcd.io/etcd/etcdserver/api/v3rpc"
 	pb "go.etcd.io/etcd/etcdserver/etcdserverpb"
 	"go.etcd.io/etcd/pkg/transport"
 	"go.etcd.io/etcd/pkg/types"
@@ -142,11 +143,19 @@ func (c *cluster) mustNewMember(t testing.TB) *member {
 	m.DataDir = fmt.Sprintf("%s/%s", os.Getenv("SUITE_DATA"), m.Name)
 	m.QuotaBackendBytes = c.cfg.QuotaBackendBytes
 	m.TickMs, m.ElectionTicks = 10, electionTicks
-	if strings.HasSuffix(t.Name(), "RequireLeader") { // these tests assume the original's timeout
+	if strings.HasSuffix(m.testName(), "RequireLeader") { // these tests assume the original's timeout
 		m.ElectionTicks = 10
 	}
 	m.s = &handle{m: m}
 	return m
+}
+
+// testName returns "" for a test that passes nil instead of its testing.TB.
+func (m *member) testName() string {
+	if m.t == nil {
+		return ""
+	}
+	return m.t.Name()
 }
 
 func (m *member) flags() []string {
@@ -189,7 +198,11 @@ func (m *member) flags() []string {
 	set("grpc-keepalive-interval", cfg.GRPCKeepAliveInterval)
 	set("grpc-keepalive-timeout", cfg.GRPCKeepAliveTimeout)
 	set("experimental-enable-lease-checkpoint", cfg.EnableLeaseCheckpoint)
-	set("experimental-watch-progress-notify-interval", cfg.WatchProgressNotifyInterval)
+	progress := cfg.WatchProgressNotifyInterval
+	if progress == 0 { // some tests change the default in their own process
+		progress = v3rpc.GetProgressReportInterval()
+	}
+	set("experimental-watch-progress-notify-interval", progress)
 	set("experimental-corrupt-check-time", m.CorruptCheckTime)
 	setTLS("", cfg.ClientTLS)
 	setTLS("peer-", cfg.PeerTLS)
@@ -225,7 +238,7 @@ func (m *member) Launch() error {
 	// The bridge stops for good if it cannot reach the socket.
 	eventually(startTimeout, func() bool { _, err := os.Stat(m.socket); return err == nil || !m.isRunning() })
 	target := m.socket
-	if m.t.Name() == "TestWatchResumeInitRev" {
+	if m.testName() == "TestWatchResumeInitRev" {
 		target = slowLink(m.t, m.socket)
 	}
 	if m.grpcBridge, err = newBridge(target); err != nil {
@@ -284,7 +297,7 @@ func (m *member) Stop(t testing.TB) {
 		<-m.exited
 	}
 	// This test fills the bbolt file of its only server. The launcher imports that file into Shoal.
-	if m.t.Name() == "TestMaintenanceSnapshotErrorInflight" {
+	if m.testName() == "TestMaintenanceSnapshotErrorInflight" {
 		os.MkdirAll(m.DataDir+"/member/snap", 0o700)
 	}
 }
