@@ -79,7 +79,10 @@ def run(arguments: Sequence[str]) -> int:
 
 @contextmanager
 def process_id(file: Path | None) -> Iterator[None]:
-    """Keep this process's ID in the PID file `file` for the duration of a `with` block."""
+    """Write this process's ID to the PID file `file`, and delete the file after the `with` block.
+
+    Do nothing if `file` is None.
+    """
     if file is not None:
         file.write_text(str(os.getpid()))
     try:
@@ -119,7 +122,7 @@ def _described() -> Command:
 def allow_many_files() -> None:
     """Raise the soft limit on file descriptors to the hard limit.
 
-    Each blocking query holds a connection open.
+    An agent needs many file descriptors, because each blocking query keeps a connection open.
     """
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     with suppress(ValueError, OSError):  # macOS rejects the maximum that it reports
@@ -142,7 +145,10 @@ def log_to_output(level: str) -> logging.handlers.MemoryHandler:
 async def _live(
     settings: Settings, arguments: Sequence[str], log: logging.handlers.MemoryHandler
 ) -> int:
-    """Run an agent until it leaves the cluster or a signal stops it."""
+    """Run an agent until it leaves the cluster or a signal stops it; return the exit code.
+
+    An agent that stops unexpectedly is restarted after `PAUSE` seconds.
+    """
     signals: asyncio.Queue[signal.Signals] = asyncio.Queue()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -184,7 +190,11 @@ async def _run(
 
 
 async def _obey(agent: ServingAgent, signals: asyncio.Queue[signal.Signals]) -> int | None:
-    """Handle signals until a signal, `consul leave` or a failure stops the agent."""
+    """Handle signals until a signal, `consul leave` or a failure stops the agent.
+
+    Return 0 if the agent left the cluster, 1 if a signal stopped the agent without leaving, and
+    None if the agent failed and must be restarted.
+    """
     left = asyncio.create_task(agent.over.wait())
     broken = asyncio.create_task(agent.node.broken.wait())
     received = asyncio.create_task(signals.get())

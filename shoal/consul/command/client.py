@@ -1,4 +1,4 @@
-"""The HTTP client of the commands, with Consul's error messages."""
+"""The HTTP client of the `shoal consul` commands, which reports errors with Consul's messages."""
 
 from __future__ import annotations
 
@@ -25,15 +25,15 @@ class Target(NamedTuple):
 
     Attributes:
         address: `HOST:PORT`, or `http://USER:PASSWORD@HOST:PORT/PREFIX`, or `unix:///PATH`.
-        token: The secret of the token to use.
+        token: The secret ID of the ACL token to send; "" for none.
         ca_file: The file with the CA certificate that verifies the agent's certificate.
-        cert_file: The client certificate.
-        key_file: The private key of the client certificate.
+        cert_file: The path of the client certificate.
+        key_file: The path of the client certificate's private key.
         ca_path: A directory of CA certificates.
         verifies: Whether the agent's certificate is verified.
         login: `USER:PASSWORD` for a proxy in front of the agent; "" for none.
-        server_name: The name that the agent's certificate must have; "" for the agent's
-            host.
+        server_name: The server name to expect in the agent's certificate; "" to expect the host in
+            `address`.
     """
 
     address: str = "127.0.0.1:8500"
@@ -76,8 +76,8 @@ class Client:
     """Sends requests to an agent.
 
     Args:
-        target: The agent.
-        options: Query parameters of all requests, such as `dc`.
+        target: The agent's address, and the ACL token and TLS settings for the connections.
+        options: Query parameters to add to every request, such as `dc`.
     """
 
     def __init__(self, target: Target, options: Mapping[str, str] | None = None) -> None:
@@ -112,7 +112,7 @@ class Client:
             path: The path of the endpoint, without percent-encoding.
             body: The body of the request.
             options: The query parameters.
-            timeout: Seconds to wait; None waits forever.
+            timeout: The socket timeout in seconds; None waits forever.
             may_lack: Whether to return a 404 response instead of raising an error.
 
         Raises:

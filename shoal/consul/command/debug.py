@@ -71,7 +71,8 @@ def debug(line: Line) -> int:
 def _checked(wanted: Sequence[str], duration: float, interval: float) -> list[str]:
     """Validate the options, and return the capture targets.
 
-    Target names of other Consul versions are translated, and targets that Shoal lacks are omitted.
+    A capture target is a kind of diagnostic data, such as "metrics". The former name "cluster" is
+    translated to "members", and "pprof", which Shoal does not support, is omitted.
 
     Raises:
         ValueError: A target is unknown, or the duration or interval is invalid.
@@ -93,7 +94,11 @@ def _checked(wanted: Sequence[str], duration: float, interval: float) -> list[st
 def _capture(
     line: Line, folder: Path, targets: Sequence[str], duration: float, interval: float
 ) -> None:
-    """Capture the `_ONCE` targets, and then the metrics and logs for `duration` seconds."""
+    """Write the diagnostic data that `targets` selects to files in `folder`.
+
+    Host, agent and member data is fetched once. Then, for `duration` seconds, the log is streamed
+    and the metrics are fetched every `interval` seconds.
+    """
     until = time.monotonic() + duration
     for name, path in _ONCE.items():
         if name in targets and (found := _ask(line, path)) is not None:

@@ -1,8 +1,8 @@
 """`shoal consul exec`: runs a command on many nodes.
 
-The job is written to a key that a session has locked, and a user event then notifies all agents.
-Each agent that allows remote execution runs the job, and writes the output to keys under the same
-prefix.
+The job, which is the command or script to run, is written to a KV key that a session has locked. A
+user event then notifies all agents. Each agent that allows remote execution runs the job, and
+writes the output to KV keys under `PREFIX/SESSION_ID/NODE/`.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Progress:
     """The results of a job that `consul exec` has received so far.
 
     Attributes:
-        seen: The keys that were printed.
+        seen: The KV keys that have already been processed.
         acknowledged: The nodes that have acknowledged the job.
         codes: Exit codes by node.
     """
@@ -44,7 +44,11 @@ class Progress:
     codes: dict[str, int] = field(factory=dict)
 
     def take(self, prefix: str, entries: list[Mapping[str, Any]]) -> bool:
-        """Record and print the entries not seen before; return whether there were any."""
+        """Record and print the new KV entries of a job; return whether any entry was new.
+
+        Each entry under the job's KV prefix `prefix` is a node's acknowledgement, output or exit
+        code.
+        """
         news = [entry for entry in entries if entry["Key"] not in self.seen]
         for entry in sorted(news, key=lambda entry: int(entry["CreateIndex"])):
             self.seen.add(entry["Key"])
@@ -104,7 +108,7 @@ def _follow(line: Line, place: str) -> Progress:
 
 
 def _script(file: str) -> str:
-    """Return the content of a script, in base64."""
+    """Return the content of the script file `file`, encoded in base64."""
     try:
         return base64.b64encode(Path(file).read_bytes()).decode()
     except OSError as error:

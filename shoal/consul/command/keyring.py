@@ -15,7 +15,7 @@ _ACTIONS: Final = {
 
 
 def keyring(line: Line) -> int:
-    """Change or list the gossip keys."""
+    """Install, activate, remove or list gossip encryption keys."""
     chosen = [name for name in _ACTIONS if line.get(name)]
     actions = len(chosen) + line.has("list")
     if actions != 1:

@@ -1,4 +1,4 @@
-"""`shoal consul kv`: keys and their values."""
+"""`shoal consul kv`: reads, writes, deletes, exports and imports keys of the KV store."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ def _path(key: str) -> str:
 
 
 def _key(line: Line, *, may_lack: bool = False) -> str:
-    """Return the KEY argument, with any leading slash removed."""
+    """Return the KEY argument, with any leading slash removed.
+
+    If the argument is missing and `may_lack` is true, return "".
+    """
     return "" if may_lack and not line.rest else line.one("KEY").removeprefix("/")
 
 
@@ -171,7 +174,7 @@ def export(line: Line) -> int:
 
 
 def import_(line: Line) -> int:
-    """Write the keys in the JSON that `kv export` prints, or that `GET /v1/kv/` returns."""
+    """Import KV entries from JSON in the format of `kv export` or of `GET /v1/kv/`."""
     data = _read_data(line.one("DATA"), what="Error! Failed to read")
     prefix = line.get("prefix").strip("/")
     try:

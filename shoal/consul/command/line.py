@@ -27,7 +27,7 @@ class CommandError(Exception):
 
 
 class Option(NamedTuple):
-    """One option.
+    """The definition of one command-line option.
 
     Attributes:
         name: The option's name, without the dash.
@@ -48,11 +48,12 @@ class Command(NamedTuple):
         about: The description, in a sentence or two.
         takes: The positional arguments, as shown in the usage message.
         options: The options that are specific to this command.
-        asks: Whether the command contacts an agent, and so has `HTTP_OPTIONS`.
-        reads: Whether the command also has `READ_OPTIONS`.
+        asks: Whether the command contacts an agent, and therefore accepts the connection options in
+            `HTTP_OPTIONS`.
+        reads: Whether the command accepts `-datacenter` and `-stale` (`READ_OPTIONS`).
         stopped: The exit code when SIGINT or SIGTERM stops the command. If None, no signal handlers
             are installed.
-        failed: The prefix of the error message if the agent rejects the request.
+        failed: The prefix of the error message if the agent is unreachable or rejects the request.
     """
 
     run: Callable[[Line], int]
@@ -119,7 +120,7 @@ class Line:
         return text in {"1", "t", "true"}
 
     def number(self, name: str, default: int = 0) -> int:
-        """Return the value of an option as a number."""
+        """Return the value of an option as an integer, or `default` if the option is absent."""
         text = self.get(name, str(default))
         try:
             return int(text)
@@ -146,7 +147,7 @@ class Line:
 
     @cached_property
     def client(self) -> Client:
-        """The client for the agent."""
+        """The HTTP client for the agent that the options or environment variables specify."""
         options = {"dc": self.get("datacenter")} if self.get("datacenter") else {}
         if self.has("stale"):
             options["stale"] = ""
@@ -186,7 +187,7 @@ class Line:
 
 
 def usage(program: str, command: Command) -> str:
-    """Return the usage of a command."""
+    """Return the help text of a command: its usage line, description and options."""
     lines = [f"Usage: {program} [options] {command.takes}".rstrip(), ""]
     lines += textwrap.wrap(command.about, 78, initial_indent="  ", subsequent_indent="  ")
     if command.asks:
@@ -198,7 +199,7 @@ def usage(program: str, command: Command) -> str:
 
 
 def menu(program: str, about: str, commands: Mapping[str, Command]) -> str:
-    """Return the list of subcommands."""
+    """Return the help text that lists the subcommands `commands` with their descriptions."""
     lines = [f"Usage: {program} <subcommand> [options] [args]", ""]
     lines += textwrap.wrap(about, 78, initial_indent="  ", subsequent_indent="  ")
     room = max(map(len, commands)) + 4

@@ -1,8 +1,8 @@
 """`shoal consul lock`: runs a command while holding a lock or a semaphore slot.
 
-A lock is the key PREFIX/.lock, acquired by a session. With `-n`, the command uses a semaphore with
-that many slots. Each contender then has its own key under the prefix, and PREFIX/.lock lists the
-sessions that hold a slot.
+A lock is the key PREFIX/.lock, acquired by a session. With `-n` greater than 1, the command uses a
+semaphore with `-n` slots. Each contender for a semaphore has its own key under the prefix, and
+PREFIX/.lock lists the sessions that hold a slot.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _WAIT: Final = 15
 _PATIENCE: Final = 3.0
 _RETRY: Final = 1.0
 _RETRIES: Final = 3
-#: The exit code with -child-exit-code if the command failed.
+#: The exit code of `consul lock` if the child process failed and `-child-exit-code` is set.
 _FAILED: Final = 2
 
 
@@ -52,7 +52,7 @@ class Lock:
         client: The client for the agent.
         prefix: The prefix of the lock's keys.
         session: The ID of the session that acquires the keys.
-        limit: The number of slots.
+        limit: The maximum number of holders: 1 for a lock, more for a semaphore.
     """
 
     def __init__(self, client: Client, prefix: str, session: str, limit: int) -> None:
@@ -63,10 +63,10 @@ class Lock:
         self._limit = limit
 
     def acquire(self, until: float) -> None:
-        """Wait for a slot and acquire it.
+        """Acquire the lock or a semaphore slot, waiting until the `time.monotonic()` time `until`.
 
         Raises:
-            Lost: No slot became free before the timeout.
+            Lost: The lock or slot was not acquired before `until`.
         """
         if self._limit > 1:
             own = f"/v1/kv/{self._prefix}/{self._session}"
@@ -83,7 +83,7 @@ class Lock:
     def is_held(self, within: float = 0.0) -> bool:
         """Return whether this session still holds the lock or semaphore slot.
 
-        If the session holds it, first wait up to `within` seconds for the lock's key to change.
+        If the session is a holder, first wait up to `within` seconds for the lock's key to change.
         """
         entry, index = self._entry(0, 0, _PATIENCE)
         if within and self._holds(entry):
@@ -91,7 +91,7 @@ class Lock:
         return self._holds(entry)
 
     def release(self) -> None:
-        """Release the slot, and delete the lock's keys if no other session uses the lock."""
+        """Release the lock or semaphore slot, and delete `PREFIX/.lock` if no holder remains."""
         if self._limit > 1:
             self._change(lambda holders: holders.pop(self._session, None))
             self._client.ask("DELETE", f"/v1/kv/{self._prefix}/{self._session}")
@@ -117,7 +117,7 @@ class Lock:
         return self._session in self._change(enter)
 
     def _change(self, change: Any) -> dict[str, bool]:
-        """Apply `change` to the slot holders, and write the result with check-and-set.
+        """Call `change` on the semaphore's holders, and write the result with check-and-set.
 
         Return the new holders, or {} if another client updated the holders first.
         """
@@ -133,7 +133,7 @@ class Lock:
         return bool(self._client.ask("PUT", path, value, options | {"flags": str(flags)}).json)
 
     def _contenders(self) -> set[str]:
-        """Return the live sessions that contend for a slot."""
+        """Return the IDs of the live sessions that hold or wait for a semaphore slot."""
         answer = self._client.ask(
             "GET", f"/v1/kv/{self._prefix}/", None, {"recurse": ""}, may_lack=True
         )
@@ -232,7 +232,7 @@ def lock(line: Line) -> int:
 
 
 def _run(line: Line, command: list[str], held: Lock) -> int:
-    """Run the command, and terminate it if the lock is lost; return its exit code."""
+    """Run the child process, and terminate it if the lock is lost; return its exit code."""
     retries = line.number("monitor-retry", _RETRIES)
     child = None
     try:
@@ -262,7 +262,10 @@ def _start(line: Line, command: list[str]) -> subprocess.Popen[bytes]:
 
 
 def _guard(child: subprocess.Popen[bytes], held: Lock, retries: int) -> None:
-    """Terminate `child` if the lock is lost, or if more than `retries` checks fail in a row."""
+    """Terminate `child` if the lock is lost.
+
+    `child` is also terminated if more than `retries` consecutive requests to check the lock fail.
+    """
     failures = 0
     while child.poll() is None:
         try:

@@ -96,7 +96,7 @@ def _dispatch(arguments: Sequence[str], program: str) -> int:
 
 
 def execute(command: Command, arguments: Sequence[str], program: str) -> int:
-    """Read a command line and run the command; return the exit code."""
+    """Parse `arguments` and run `command`; return the exit code."""
     try:
         line = Line(command, arguments)
         if line.has("help") or line.has("h"):
@@ -117,6 +117,6 @@ def execute(command: Command, arguments: Sequence[str], program: str) -> int:
 
 
 def overview(program: str) -> str:
-    """Return the list of commands."""
+    """Return the help text that lists all commands with their descriptions."""
     lines = [f"Usage: {program} <command> [<args>]", "", "Available commands are:"]
     return "\n".join(lines + [f"    {name:<14} {about}" for name, about in COMMANDS.items()])

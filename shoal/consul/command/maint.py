@@ -10,7 +10,10 @@ from shoal.parsing.text import printable
 
 
 def maint(line: Line) -> int:
-    """Enable or disable maintenance mode, or list the nodes and services in maintenance."""
+    """Enable or disable maintenance mode for the agent's node or one of its services.
+
+    Without `-enable` or `-disable`, list the node and services that are in maintenance mode.
+    """
     begins, ends = line.has("enable"), line.has("disable")
     service, reason = line.get("service"), line.get("reason")
     if begins and ends:

@@ -16,7 +16,7 @@ _NONE: Final = 2
 
 
 def members(line: Line) -> int:
-    """List the members."""
+    """List the members of the LAN gossip pool, or of the WAN gossip pool with `-wan`."""
     options = {"wan": "1"} if line.has("wan") else {"segment": line.get("segment", "_all")}
     found = line.client.get("/v1/agent/members", **options)
     try:

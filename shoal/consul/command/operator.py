@@ -1,4 +1,4 @@
-"""`shoal consul operator`: the servers, and the autopilot settings."""
+"""`shoal consul operator`: manages the Raft peers and the autopilot settings."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _AUTOPILOT: Final = "/v1/operator/autopilot/configuration"
 
 
 def list_peers(line: Line) -> int:
-    """List the servers."""
+    """List the servers in the Raft configuration."""
     found = line.client.get("/v1/operator/raft/configuration")["Servers"]
     rows = [
         (
@@ -36,7 +36,7 @@ def list_peers(line: Line) -> int:
 
 
 def remove_peer(line: Line) -> int:
-    """Remove a server."""
+    """Remove a server from the Raft configuration."""
     chosen = {name: line.get(name) for name in ("address", "id") if line.get(name)}
     if len(chosen) != 1:
         raise CommandError("Error removing peer: one of -address and -id is needed")

@@ -34,7 +34,7 @@ def rtt(line: Line) -> int:
 
 
 def _of_servers(datacenters: list[dict[str, Any]]) -> dict[str, Any]:
-    """Return the coordinates of all servers, by NAME.DATACENTER."""
+    """Return the WAN network coordinates of all servers, keyed by `NODE.DATACENTER`."""
     return {
         f"{server['Node'].partition('.')[0]}.{datacenter['Datacenter']}": server["Coord"]
         for datacenter in datacenters

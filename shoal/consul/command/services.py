@@ -17,7 +17,10 @@ _OPTIONS: Final = ("address", "id", "meta", "name", "port", "tag")
 
 
 def _definitions(line: Line, doing: str) -> list[dict[str, Any]]:
-    """Return the service definitions in the files or in the command-line options."""
+    """Return the service definitions from the file arguments or from the command-line options.
+
+    `doing` names the operation in error messages.
+    """
     if line.rest and any(name in line.values for name in _OPTIONS):
         reason = f"{doing} takes files or options that describe a service, not both."
         raise CommandError(reason, shows_usage=True)

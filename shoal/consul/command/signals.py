@@ -45,7 +45,7 @@ def ended_by_signals(code: int) -> Iterator[None]:
 
 @contextmanager
 def undisturbed() -> Iterator[None]:
-    """Defer signals until the end of a `with` block."""
+    """Defer the handlers of SIGINT, SIGTERM and SIGHUP until the end of a `with` block."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return

@@ -1,4 +1,4 @@
-"""The simple commands: most send one request and print the response."""
+"""The `shoal consul` commands that need no module; most send one request and print the response."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _PROTOCOL: Final = (
 
 
 def event(line: Line) -> int:
-    """Fire an event."""
+    """Fire a Consul user event."""
     name = line.get("name")
     if not name:
         raise CommandError("Event name must be specified", shows_usage=True)
@@ -36,7 +36,7 @@ def event(line: Line) -> int:
 
 
 def force_leave(line: Line) -> int:
-    """Mark a failed member as left."""
+    """Change the status of a failed gossip member to "left"."""
     if len(line.rest) != 1:
         raise CommandError("A single node name must be specified", shows_usage=True)
     options = {"prune": "1"} if line.has("prune") else {}

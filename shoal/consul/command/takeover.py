@@ -32,7 +32,7 @@ _CHECK: Final = ("CheckID", "Name", "Status", "Notes", "Output", "ServiceID")
 
 
 def take_over(client: Client, records: Mapping[str, list[Record]]) -> Iterator[str]:
-    """Write the records of a snapshot; yield a summary line for each record type.
+    """Import the records of a HashiCorp Consul snapshot; yield a summary line per record type.
 
     Raises:
         RequestError: The agent rejects a record. The import can be retried.
@@ -55,9 +55,10 @@ def take_over(client: Client, records: Mapping[str, list[Record]]) -> Iterator[s
 
 
 def _rights(client: Client, records: Mapping[str, list[Record]]) -> Iterator[str]:
-    """Write policies, roles and tokens; yield a summary line for each record type.
+    """Import ACL policies, roles and tokens; yield a summary line for each record type.
 
-    Links refer to policies and roles by name, because imported policies and roles get new IDs.
+    Imported tokens and roles refer to their policies and roles by name, because imported policies
+    and roles get new IDs.
     """
     policies = [record for record in records["policies"] if record["ID"] != _MANAGEMENT]
     names = {record["ID"]: record["Name"] for record in records["policies"] + records["roles"]}
@@ -113,11 +114,11 @@ def _queries(client: Client, records: Sequence[Record]) -> int:
 
 
 def _nodes(client: Client, records: Sequence[Record]) -> int:
-    """Register nodes and their services with the last known status; return the node count.
+    """Register a snapshot's nodes, services and checks in the catalog; return the node count.
 
     Node IDs are omitted, so that the Shoal agent that later starts on each node can register under
-    the same name. A node whose agent has already joined is left unchanged. HashiCorp Consul's
-    servers are skipped.
+    the same node name. Checks keep the status that they have in the snapshot. A node whose agent
+    has already joined is left unchanged. HashiCorp Consul's servers are skipped.
     """
     here = {member["Name"] for member in client.get("/v1/agent/members")}
     gone = {part["Node"] for part in records if (part["Service"] or {}).get("ID") == "consul"}

@@ -172,7 +172,7 @@ def _check_names(ca: x509.Certificate, names: Sequence[str]) -> None:
 
 
 def _load(ca_file: str, key_file: str) -> tuple[x509.Certificate, _Signing]:
-    """Return a CA and its key."""
+    """Read a CA certificate and its private key from PEM files, and check that they match."""
     try:
         ca = x509.load_pem_x509_certificate(Path(ca_file).read_bytes())
     except (OSError, ValueError) as error:
@@ -198,7 +198,7 @@ def _refuse_file(what: str, file: str, error: Exception) -> NoReturn:
 
 
 def _free_files(prefix: str) -> tuple[Path, Path]:
-    """Return unused file names for the next certificate and its key."""
+    """Return the first unused pair of file names `PREFIX-N.pem` and `PREFIX-N-key.pem`."""
     every = ((Path(f"{prefix}-{each}.pem"), Path(f"{prefix}-{each}-key.pem")) for each in count())
     return next(files for files in every if not any(file.exists() for file in files))
 

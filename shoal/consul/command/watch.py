@@ -15,10 +15,11 @@ from shoal.consul.command.line import Command, CommandError, Line, Option
 
 Handler: TypeAlias = Callable[[str, int], None]
 
-#: Seconds to wait after each consecutive failure. The last value is repeated.
+#: Seconds to wait after the first, second and later consecutive failed requests. The last value
+#: applies to all further failures.
 _PAUSES: Final = (1, 5, 20, 60, 180)
 
-#: The path of each kind of watch, and the options that it needs.
+#: Maps each watch type to its HTTP path and its required command-line options.
 _KINDS: Final = {
     "key": ("/v1/kv/{key}", ("key",)),
     "keyprefix": ("/v1/kv/{prefix}", ("prefix",)),
@@ -68,9 +69,10 @@ def _options(line: Line, kind: str) -> dict[str, Any]:
 
 
 def _ask(line: Line, kind: str, path: str, index: int) -> tuple[Any, int]:
-    """Wait for a result with an index above `index`, and return the result and its index.
+    """Run the watch's blocking query, and return the result and its `X-Consul-Index`.
 
-    If `index` is 0, return the current result immediately.
+    The query waits until the result's index exceeds `index`, or until the agent's wait time has
+    elapsed. If `index` is 0, the query returns immediately.
     """
     options = _options(line, kind) | ({"index": str(index)} if index else {})
     answer = line.client.ask("GET", path, None, options, timeout=None, may_lack=True)
@@ -83,7 +85,7 @@ def _ask(line: Line, kind: str, path: str, index: int) -> tuple[Any, int]:
 
 
 def _follow(line: Line, kind: str, path: str, handle: Handler) -> int:
-    """Handle each change, until interrupted."""
+    """Call `handle` with the first result and with each changed result, until interrupted."""
     index, failures, last = 0, 0, object()
     while True:
         try:

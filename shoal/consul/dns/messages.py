@@ -25,7 +25,8 @@ from attrs import evolve, frozen
 from shoal.consul.rules.dns_answers import Answer, Record
 from shoal.consul.rules.dns_config import DnsConfig
 
-#: The maximum size of a UDP response in bytes, unless the client accepts more.
+#: The maximum size of a UDP response in bytes, unless the client advertises a larger size with
+#: EDNS.
 _UDP_SIZE: Final = 512
 _TCP_SIZE: Final = 65_535
 _UDP_HEADER: Final = 8
@@ -79,7 +80,7 @@ def read_question(data: bytes) -> Question | None:
 
 
 def refuse(data: bytes) -> bytes | None:
-    """Return the error response to a message that `read_question` rejected.
+    """Return a FORMERR or NOTIMP response to a DNS message that `read_question` rejected.
 
     Return None if the message must be dropped without a response.
     """
@@ -97,7 +98,10 @@ def refuse(data: bytes) -> bytes | None:
 def write_answer(
     question: Question, answer: Answer, config: DnsConfig, *, recurses: bool, is_tcp: bool
 ) -> bytes:
-    """Encode a DNS response."""
+    """Encode the DNS response to `question`, truncated to the client's size limit.
+
+    `recurses` sets the "recursion available" flag.
+    """
     asked = question.message
     kept = asked.flags & (dns.flags.RD | dns.flags.CD)
     flags = dns.flags.QR | kept | dns.rcode.from_text(answer.code)
@@ -178,7 +182,7 @@ class _Writer:
         self._places: dict[str, int] = {}
 
     def name(self, name: str, *, compress: bool = True) -> None:
-        """Write a name, and record its labels' offsets for later compression pointers."""
+        """Write a domain name, and record its labels' offsets for later compression pointers."""
         out, places = self.out, self._places
         while name:
             key = name.lower()
@@ -195,7 +199,7 @@ class _Writer:
         out.append(0)
 
     def records(self, records: Sequence[Record]) -> None:
-        """Write records."""
+        """Append DNS resource records to the message."""
         for record in records:
             self.name(record.name)
             self.out += struct.pack("!HHIH", _TYPES[record.type], 1, record.ttl, 0)
@@ -204,7 +208,7 @@ class _Writer:
             self.out[start - 2 : start] = (len(self.out) - start).to_bytes(2)
 
     def _data(self, kind: str, data: tuple[Any, ...]) -> None:
-        """Write the data of a record."""
+        """Append the RDATA field of a resource record whose type is `kind`."""
         match kind:
             case "A" | "AAAA":
                 self.out += _packed(data[0])

@@ -1,4 +1,7 @@
-"""Forwards DNS queries for other domains to the recursors, trying each recursor in order."""
+"""Forwards DNS queries for names outside the Consul domain to upstream servers (recursors).
+
+The recursors are tried in order.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +53,7 @@ class Recursion:
         """Return the address records of a name, and the CNAME records that lead to the addresses.
 
         Args:
-            name: The name.
+            name: The host name to resolve.
             kind: "A" or "AAAA".
         """
         if not self._servers:

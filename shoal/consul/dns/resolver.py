@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 
-#: The maximum number of host names that are followed in a chain to find an IP address.
+#: The maximum length of a CNAME chain that the resolver follows to find an IP address.
 _HOPS_MAX: Final = 3
 #: The maximum number of servers in an NS or SOA answer.
 _SERVERS_MAX: Final = 3
@@ -99,7 +99,7 @@ class Resolver:
     # --- by kind
 
     async def _find(self, name: str, kind: str, target: Target, hops: int) -> Answer | None:
-        """Return the records for a name; None if the name is unknown."""
+        """Return the answer for a node, service, prepared query or address; None if unknown."""
         match target.kind:
             case Kind.NODE:
                 return await self._node(name, kind, target, hops)
@@ -163,7 +163,7 @@ class Resolver:
         return Answer(records=[Record(name, "PTR", 0, (target,))])
 
     async def _servers(self, kind: str) -> Answer:
-        """Return the name servers of the Consul domain."""
+        """Return the answer to an NS or SOA query, with up to three random Consul servers."""
         servers = await self._recall("", health.service, catalog.CONSUL, [], {}, "")
         chosen = self._agent.rng.sample(servers, min(len(servers), _SERVERS_MAX))
         return servers_answer(self.config, kind, int(time.time()), chosen)
@@ -198,7 +198,7 @@ class Resolver:
         *args: P.args,
         **options: P.kwargs,
     ) -> Any:
-        """Read the state of the local or a remote datacenter.
+        """Call the read function `function` on the state of `datacenter` ("" for the local one).
 
         Raises:
             ConsulError: The datacenter is unreachable, or rejects the request.
@@ -214,10 +214,11 @@ class Resolver:
         *args: P.args,
         **options: P.kwargs,
     ) -> Any:
-        """Read the state as `_read` does, caching the result until the state changes.
+        """Call the read function `function`, and cache the result until the state changes.
 
-        DNS queries are far more frequent than changes. Only a server's stale reads of the local
-        datacenter are cached.
+        The result is cached only if this agent is a server, `datacenter` is the local datacenter,
+        and `allow_stale` is set. Caching helps because DNS queries are far more frequent than
+        writes.
 
         Raises:
             ConsulError: The datacenter is unreachable, or rejects the request.

@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 
 LOGGER = logging.getLogger("shoal.consul.dns")
 
-#: The maximum number of concurrent queries. Further queries are dropped, and clients retry them.
+#: The maximum number of concurrent UDP queries. Further queries are dropped, and clients retry
+#: them.
 _OPEN_MAX: Final = 4096
 #: The maximum number of TCP connections, and their idle timeout in seconds. When a new connection
 #: exceeds the maximum, the server closes the connection that has been idle longest.
@@ -67,7 +68,7 @@ class DnsServer(asyncio.DatagramProtocol):
         return address
 
     def renew(self) -> None:
-        """Apply the agent's current settings."""
+        """Replace the resolver with one that uses the agent's current settings."""
         self._resolver = Resolver(self._agent)
 
     async def close(self) -> None:

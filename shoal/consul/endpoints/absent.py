@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 async def nothing(agent: Agent, request: Request) -> Response:
-    """Return an empty list."""
+    """Return an empty list, with the index headers that a blocking query needs."""
     reply = await agent.read(request, catalog.nothing)
     return json_of([], headers=reply.headers)
 
@@ -40,7 +40,7 @@ route("GET", "/v1/catalog/gateway-services/")(nothing_healthy)
 
 @route("GET", "/v1/config/")
 async def configuration(agent: Agent, request: Request) -> Response:
-    """Return an empty list of configuration entries; reject a request for a single entry."""
+    """Return an empty list of configuration entries, or 404 for a request for a single entry."""
     kind, slash, name = request.rest.partition("/")
     if slash:
         raise ConsulError(404, f'Config entry not found for "{kind}" / "{name}"')
@@ -49,12 +49,12 @@ async def configuration(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/connect/")
 async def connect(agent: Agent, request: Request) -> Response:  # noqa: ARG001
-    """Reject the request: there is no service mesh."""
+    """Reject the request, because Shoal does not implement the service mesh (Consul Connect)."""
     raise ConsulError(500, "Connect must be enabled in order to use this endpoint", REFUSED)
 
 
 @route("GET", "/debug/pprof/")
 @with_acl
 async def profile(agent: Agent, request: Request) -> Response:  # noqa: ARG001
-    """Return 404: Go's pprof profiles do not exist here."""
+    """Return 404, because Shoal does not provide Go's pprof profiles."""
     return empty(404)

@@ -114,7 +114,7 @@ def _named(request: Request, what: str) -> str:
 
 
 def _same(request: Request, body: dict[str, Any], field: str, what: str) -> str:
-    """Return the ID in the path; reject a body with a different ID."""
+    """Return the ID in the URL path; reject the request if `body[field]` is a different ID."""
     id_ = _named(request, what)
     if body.get(field, id_) not in {"", id_}:
         refuse(400, f"Bad request: {what.capitalize()} ID in URL and payload do not match")
@@ -326,7 +326,7 @@ async def own_token(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/acl/token/")
 @with_acl
 async def token(agent: Agent, request: Request) -> Response:
-    """Return a token."""
+    """Return the ACL token whose accessor ID is in the path."""
     return present(await agent.read(request, tokens.token, _named(request, "token")))
 
 
@@ -354,7 +354,7 @@ async def update_token(agent: Agent, request: Request) -> Response:
 async def delete_token(agent: Agent, request: Request) -> Response:
     """Delete a token.
 
-    A request may not delete its own token, because that may be the last management token.
+    A request may not delete its own token, because that token may be the last management token.
     """
     accessor, access = _named(request, "token"), await agent.access(request)
     reply = await agent.read(request, tokens.own, agent.token(request))

@@ -38,21 +38,21 @@ async def _put(agent: Agent, request: Request, *, is_new: bool) -> Response:
 @route("PUT", "/v1/acl/create")
 @with_acl
 async def create(agent: Agent, request: Request) -> Response:
-    """Create a token."""
+    """Create a legacy ACL token."""
     return await _put(agent, request, is_new=True)
 
 
 @route("PUT", "/v1/acl/update")
 @with_acl
 async def update(agent: Agent, request: Request) -> Response:
-    """Replace a token."""
+    """Replace a legacy ACL token."""
     return await _put(agent, request, is_new=False)
 
 
 @route("PUT", "/v1/acl/destroy/")
 @with_acl
 async def destroy(agent: Agent, request: Request) -> Response:
-    """Delete a token."""
+    """Delete the legacy ACL token whose secret is in the path."""
     secret = request.named("Missing ACL")
     return json_of(await change(agent, request, old_tokens.delete, secret))
 
@@ -60,7 +60,7 @@ async def destroy(agent: Agent, request: Request) -> Response:
 @route("PUT", "/v1/acl/clone/")
 @with_acl
 async def clone(agent: Agent, request: Request) -> Response:
-    """Create a copy of a token."""
+    """Create a copy of a legacy ACL token."""
     await need_write(agent, request)
     reply = await agent.read(request, old_tokens.token, request.named("Missing ACL"))
     if reply.value is None:
@@ -73,7 +73,7 @@ async def clone(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/acl/info/")
 @with_acl
 async def info(agent: Agent, request: Request) -> Response:
-    """Return a list that contains one token, or an empty list if the token is unknown."""
+    """Return a list with the legacy ACL token named in the path; an empty list if unknown."""
     reply = await agent.read(request, old_tokens.token, request.named("Missing ACL"))
     return json_of([] if reply.value is None else [reply.value], headers=reply.headers)
 
@@ -81,6 +81,6 @@ async def info(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/acl/list")
 @with_acl
 async def every(agent: Agent, request: Request) -> Response:
-    """List all tokens."""
+    """List the ACL tokens that the legacy token format can represent."""
     reply = await agent.read(request, old_tokens.tokens)
     return json_of(reply.value, headers=reply.headers)

@@ -48,7 +48,7 @@ async def need_agent(agent: Agent, request: Request, level: Level) -> None:
 
 @route("GET", "/v1/agent/self")
 async def self_(agent: Agent, request: Request) -> Response:
-    """Return the agent's configuration, its member record and its statistics."""
+    """Return the agent's configuration, its gossip membership record and its statistics."""
     await need_agent(agent, request, READ)
     settings = agent.settings
     config = {
@@ -75,7 +75,7 @@ async def self_(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/agent/members")
 async def members(agent: Agent, request: Request) -> Response:
-    """List the members of the datacenter or, with `wan`, the servers of all datacenters."""
+    """List the members of the LAN gossip pool or, with `?wan`, of the WAN gossip pool."""
     wan, segment = is_on(request, "wan"), request.get("segment")
     if segment and wan:
         refuse(400, "Cannot provide a segment with wan=true")
@@ -88,7 +88,7 @@ async def members(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/agent/join/")
 async def join(agent: Agent, request: Request) -> Response:
-    """Join the cluster of another agent."""
+    """Join the LAN gossip pool, or with `?wan` the WAN pool, through the address in the path."""
     await need_agent(agent, request, WRITE)
     await (agent.datacenters if is_on(request, "wan") else agent).join(request.rest)
     return empty()
@@ -208,7 +208,7 @@ async def monitor(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/agent/token/")
 async def token(agent: Agent, request: Request) -> Response:
-    """Change one of the agent's own tokens."""
+    """Set the agent's ACL token that the path names, such as `default` or `replication`."""
     if not agent.settings.acl_enabled:
         refuse(401, "ACL support disabled")
     await need_agent(agent, request, WRITE)
@@ -220,5 +220,5 @@ async def token(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/agent/connect/ca/roots")
 async def connect_roots(agent: Agent, request: Request) -> Response:  # noqa: ARG001
-    """Reject the request: there is no service mesh."""
+    """Reject the request, because Shoal does not implement the service mesh (Consul Connect)."""
     raise ConsulError(500, "Connect must be enabled in order to use this endpoint")

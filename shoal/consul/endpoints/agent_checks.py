@@ -26,7 +26,7 @@ _UPDATE: Final = Shape("checkUpdate", {"Status": TEXT, "Output": TEXT})
 
 @route("GET", "/v1/agent/checks")
 async def checks(agent: Agent, request: Request) -> Response:
-    """List this agent's checks by id."""
+    """Return this agent's health checks, keyed by check ID."""
     access = await agent.access(request)
     found = [
         check.record
@@ -142,7 +142,7 @@ def cut_output(check: LocalCheck, output: str, most: int) -> str:
 
 
 async def need_replaced(agent: Agent, request: Request, ids: Iterable[str]) -> None:
-    """Reject a token that may not write the existing checks with the given IDs.
+    """Reject the request if its token may not overwrite the existing health checks in `ids`.
 
     Deviation from Consul: Consul lets a client that registers a service replace the checks of other
     services.

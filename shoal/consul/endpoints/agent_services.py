@@ -95,7 +95,7 @@ async def maintenance(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/agent/services")
 async def services(agent: Agent, request: Request) -> Response:
-    """List this agent's services by id."""
+    """Return the services that are registered at this agent, keyed by service ID."""
     access = await agent.access(request)
     found = [
         service.record
@@ -108,7 +108,11 @@ async def services(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/agent/service/")
 async def service(agent: Agent, request: Request) -> Response:
-    """Return a service; with `hash`, wait until the service's hash differs from that value."""
+    """Return the local service whose ID is in the path.
+
+    With `?hash=`, first wait until the service's content hash differs from the given hash, or until
+    the wait time has elapsed.
+    """
     loop = asyncio.get_running_loop()
     until = loop.time() + request.reading().wait
     has_waited = False
@@ -214,7 +218,10 @@ def worst_of(statuses: list[str]) -> str:
 
 
 def health_of(agent: Agent, record: Definition | None) -> dict[str, Any]:
-    """Return a service, the checks that apply to it, and the worst status among those checks."""
+    """Return a service with its own and its node's health checks, and their worst status.
+
+    If `record` is None, the status is "critical".
+    """
     if record is None:
         return {"AggregatedStatus": "critical", "Service": None, "Checks": None}
     concerned = [*agent.local.checks_of(""), *agent.local.checks_of(record["ID"])]

@@ -86,7 +86,7 @@ async def service(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/catalog/connect/")
 async def connect(agent: Agent, request: Request) -> Response:
-    """Return an empty list: there are no proxies."""
+    """Return an empty list, because Shoal has no service mesh proxies."""
     request.named("Missing service name")
     reply = await agent.read(request, catalog.service, "", [], {}, "")
     return json_of([], headers=reply.all_headers)
@@ -94,7 +94,7 @@ async def connect(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/catalog/node/")
 async def node(agent: Agent, request: Request) -> Response:
-    """Return a node and its services, keyed by service ID."""
+    """Return a node, and a mapping from service ID to service for the node's services."""
 
     def render(value: Any) -> Any:
         if value is None:
@@ -108,7 +108,7 @@ async def node(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/catalog/node-services/")
 async def node_services(agent: Agent, request: Request) -> Response:
-    """Return a node and its services, as a list."""
+    """Return a node, and a list of the node's services."""
 
     def render(value: Any) -> Any:
         record, found = value or (None, None)

@@ -28,12 +28,13 @@ async def change(
     *args: P.args,
     **options: P.kwargs,
 ) -> T:
-    """Run an ACL write, retrying it in the primary datacenter if it must be made there.
+    """Run the ACL write `function`, in the primary datacenter if the write requires that.
 
-    A request that names a datacenter is not retried.
+    The write is first tried in the local datacenter. If the request names a datacenter, the write
+    is tried only in the named datacenter.
 
     Raises:
-        ConsulError: The function rejected the request.
+        ConsulError: `function` rejected the request.
     """
     try:
         return await agent.write(request, function, *args, **options)
@@ -68,9 +69,9 @@ async def need_write(agent: Agent, request: Request) -> None:
 async def check_rules(agent: Agent, request: Request, text: str, *, legacy: bool = False) -> None:
     """Reject ACL rules that grant nothing, such as `agent = "read"` without a block.
 
-    The state machine cannot do this check, because servers of older versions accept such rules, and
-    all servers must apply each log entry identically. All other errors in the rules are detected
-    later, when the log entry is applied.
+    The replicated state machine cannot do this check, because servers of older versions accept such
+    rules, and all servers must apply each log entry identically. All other errors in the rules are
+    detected later, when the log entry is applied.
     """
     try:
         read_rules(text, legacy=legacy, is_new=True)
@@ -101,6 +102,9 @@ def node_meta(request: Request) -> dict[str, str]:
 
 
 def near(agent: Agent, request: Request) -> str:
-    """Return the node in `?near=`; results are sorted by their distance from that node."""
+    """Return the node name in `?near=`, with `_agent` replaced by this agent's node name.
+
+    The caller sorts results by their estimated round-trip time from that node.
+    """
     name = request.get("near")
     return agent.settings.node_name if name == "_agent" else name

@@ -52,7 +52,7 @@ def _in_segment(request: Request, entries: list[Record]) -> list[Record]:
 
 @route("PUT", "/v1/coordinate/update")
 async def update(agent: Agent, request: Request) -> Response:
-    """Store the coordinate of a node."""
+    """Store the network coordinate of a node."""
     body = request.decode(_UPDATE)
     request = request.at(body.get("Datacenter", ""))
     if "Coord" not in body:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 @route("PUT", "/v1/event/fire/")
 async def fire(agent: Agent, request: Request) -> Response:
-    """Send an event to all agents."""
+    """Send a user event to all agents of the requested datacenter."""
     event: dict[str, Any] = {
         "ID": str(uuid4()),
         "Name": request.named("Missing name"),

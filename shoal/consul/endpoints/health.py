@@ -73,14 +73,14 @@ async def service(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/health/connect/")
 async def connect(agent: Agent, request: Request) -> Response:
-    """Return an empty list: there are no proxies."""
+    """Return an empty list, because Shoal has no service mesh proxies."""
     request.named("Missing service name")
     reply = await agent.read(request, health.service, "", [], {}, "")
     return json_of([], headers=reply.all_headers)
 
 
 def is_passing(instance: dict[str, Any]) -> bool:
-    """Return whether all checks of an instance, and of its node, pass."""
+    """Return whether all health checks of a service instance and of its node are passing."""
     return all(check["Status"] == "passing" for check in instance["Checks"])
 
 

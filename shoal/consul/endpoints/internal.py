@@ -1,4 +1,4 @@
-"""`/v1/internal/ui/`: summaries of the catalog for the web page."""
+"""`/v1/internal/ui/`: summaries of the catalog for the built-in web UI."""
 
 from __future__ import annotations
 

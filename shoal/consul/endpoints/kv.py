@@ -19,7 +19,7 @@ _RAW: Final = {"X-Content-Type-Options": "nosniff", "Content-Security-Policy": "
 
 @route("GET", "/v1/kv/")
 async def get(agent: Agent, request: Request) -> Response:
-    """Return a key, all entries under a prefix (`recurse`), or only their names (`keys`)."""
+    """Return one KV entry, all entries under a prefix (`?recurse`), or their keys (`?keys`)."""
     if request.has("keys") or request.has("recurse"):
         return await _list(agent, request)
     if not request.rest:

@@ -193,7 +193,7 @@ _KEY: Final = Shape("keyringArgs", {"Key": TEXT})
 
 
 async def _keyring(agent: Agent, request: Request, change: KeyChange | None) -> Response:
-    """List the gossip keys of all members or, with `change`, change a key on all members."""
+    """Apply `change` to the gossip keyrings of all members, or list the keys if it is None."""
     relays, local = request.get("relay-factor"), request.get("local-only")
     if relays and not re.fullmatch(r"[-+]?[0-9]+", relays):
         reason = f'strconv.Atoi: parsing "{relays}": invalid syntax'
@@ -255,23 +255,23 @@ def _complaints(pools: list[PoolAnswered]) -> list[str]:
 
 @route("GET", "/v1/operator/keyring")
 async def list_keys(agent: Agent, request: Request) -> Response:
-    """List the keys of all members."""
+    """List the gossip encryption keys that the members have installed."""
     return await _keyring(agent, request, None)
 
 
 @route("POST", "/v1/operator/keyring")
 async def install_key(agent: Agent, request: Request) -> Response:
-    """Install a key on all members."""
+    """Add an encryption key to the gossip keyring of every member."""
     return await _keyring(agent, request, KeyChange.INSTALL)
 
 
 @route("PUT", "/v1/operator/keyring")
 async def use_key(agent: Agent, request: Request) -> Response:
-    """Make an installed key the primary key, which members use for encryption."""
+    """Make an installed gossip key the primary key, with which members encrypt messages."""
     return await _keyring(agent, request, KeyChange.USE)
 
 
 @route("DELETE", "/v1/operator/keyring")
 async def remove_key(agent: Agent, request: Request) -> Response:
-    """Remove a key from all members."""
+    """Remove an encryption key from the gossip keyring of every member."""
     return await _keyring(agent, request, KeyChange.REMOVE)

@@ -87,14 +87,14 @@ def _read(request: Request) -> dict[str, Any]:
 
 @route("GET", "/v1/query")
 async def every(agent: Agent, request: Request) -> Response:
-    """List all queries."""
+    """List all prepared queries."""
     reply = await agent.read(request, queries.queries)
     return json_of(reply.value, headers=reply.all_headers)
 
 
 @route("POST", "/v1/query")
 async def create(agent: Agent, request: Request) -> Response:
-    """Create a query."""
+    """Create a prepared query."""
     query = _read(request)
     if query["ID"]:
         refuse(500, "ID must be empty when creating a new prepared query")
@@ -159,7 +159,7 @@ async def execute(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/query/")
 async def update(agent: Agent, request: Request) -> Response:
-    """Replace a query."""
+    """Replace a prepared query."""
     query = _read(request) | {"ID": request.rest}
     await agent.write(request, queries.update, query)
     return empty()
@@ -167,6 +167,6 @@ async def update(agent: Agent, request: Request) -> Response:
 
 @route("DELETE", "/v1/query/")
 async def delete(agent: Agent, request: Request) -> Response:
-    """Delete a query."""
+    """Delete a prepared query."""
     await agent.write(request, queries.delete, request.rest)
     return empty()

@@ -70,7 +70,7 @@ async def destroy(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/session/renew/")
 async def renew(agent: Agent, request: Request) -> Response:
-    """Restart a session's TTL."""
+    """Renew a session, which resets its TTL timer."""
     id_ = request.named("Missing session")
     session = await agent.write(request, sessions.renew, id_)
     if session is None:

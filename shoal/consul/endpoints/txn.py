@@ -41,7 +41,7 @@ _OPERATION: Final = Shape(
 
 
 def _operations(value: Any) -> list[dict[str, Any]]:
-    """Read a list of operations."""
+    """Validate and convert the decoded JSON body of a transaction into a list of operations."""
     if value is not None and not isinstance(value, list):
         kind = "object" if isinstance(value, dict) else "value"
         raise Malformed(f"json: cannot unmarshal {kind} into Go value of type api.TxnOps")
@@ -50,7 +50,7 @@ def _operations(value: Any) -> list[dict[str, Any]]:
 
 @route("PUT", "/v1/txn")
 async def txn(agent: Agent, request: Request) -> Response:
-    """Run a transaction; a read-only transaction is executed as a read."""
+    """Run a transaction; a read-only transaction is not written to the Raft log."""
     steps = _steps(agent, request)
     if len(steps) > OPERATIONS_MAX:
         count = f"({len(steps)} > {OPERATIONS_MAX})"

@@ -1,6 +1,6 @@
-"""Binding rules, which map the identity of a login to roles and ACL identities.
+"""Binding rules, which grant roles, service identities and node identities at login.
 
-Source: Consul's documentation of binding rules; the responses of version 1.7.3.
+The behavior follows Consul's documentation of binding rules and the responses of Consul 1.7.3.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from attrs import frozen
 from shoal.consul.errors import ConsulError
 from shoal.consul.rules.filters import TEXT, Fields, FilterError, compile_filter
 
-#: The fields that selectors may name, by the type of the auth method.
+#: The fields that a binding rule's selector may test, for each type of auth method.
 FIELDS: Final[Mapping[str, Fields]] = {
     "jwt": {"value": {"*": TEXT}, "list": {"*": [TEXT]}},
     "kubernetes": {"serviceaccount": dict.fromkeys(("namespace", "name", "uid"), TEXT)},
@@ -36,9 +36,10 @@ class Identity:
     """The identity that an auth method reports for the owner of a bearer token.
 
     Attributes:
-        fields: The values that selectors can test, in the structure that `FIELDS` defines.
-        variables: The values that bind names can interpolate, by a name such as
-            "value.nomad_service".
+        fields: The values that the selectors of binding rules can test, in the structure that
+            `FIELDS` defines.
+        variables: The values that a binding rule's `BindName` can interpolate, keyed by a variable
+            name such as "value.nomad_service".
     """
 
     fields: Mapping[str, Any]
@@ -71,7 +72,7 @@ def check_rule(rule: Mapping[str, Any], kind: str, variables: Iterable[str]) -> 
     Args:
         rule: The rule.
         kind: The type of the rule's auth method.
-        variables: The names of the method's variables.
+        variables: The names of the variables that the auth method provides for `BindName`.
 
     Raises:
         ConsulError: The rule is invalid.
@@ -102,13 +103,14 @@ def bind(
     """Return the roles and identities that the matching rules grant to a new token.
 
     Args:
-        rules: The rules of the auth method.
+        rules: The binding rules of the auth method.
         kind: The type of the auth method.
         identity: The owner of the bearer token.
         datacenter: The local datacenter, in which node identities are valid.
 
     Raises:
-        ConsulError: A rule produces an invalid name.
+        ConsulError: The `BindName` of a matching rule uses an unknown variable, or expands to an
+            invalid name.
     """
     links: dict[str, Any] = {"Roles": [], "ServiceIdentities": [], "NodeIdentities": []}
     for rule in rules:

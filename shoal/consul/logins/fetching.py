@@ -22,7 +22,7 @@ _PATIENCE: Final = 10.0
 _ANSWER_MAX: Final = 1 << 20
 
 #: `KEPT` is the number of seconds for which an issuer's keys are cached. `PAUSE` is the minimum
-#: interval in seconds between two requests that logins cause for the keys of one issuer.
+#: interval in seconds between two fetches of the same issuer's keys during logins.
 KEPT: Final = 300.0
 PAUSE: Final = 10.0
 
@@ -38,7 +38,8 @@ async def fetch(
 
     Args:
         url: The URL.
-        authority: The CA of the server's certificate, in PEM; "" for the system's CAs.
+        authority: The CA certificate, in PEM, that verifies the server's certificate; "" for the
+            system's CAs.
         token: The bearer token that authenticates this request.
         body: The value to send as JSON; None for a GET request.
 
@@ -74,7 +75,7 @@ async def fetch(
 
 
 class KeySets:
-    """A cache of issuers' public keys, by URL and CA."""
+    """A cache of the public keys of JWT issuers, keyed by the issuer's URL and CA certificate."""
 
     def __init__(self) -> None:
         # The time of the last request, the time of the last response, and the keys by ID.
@@ -82,7 +83,7 @@ class KeySets:
         self._locks: defaultdict[tuple[str, ...], asyncio.Lock] = defaultdict(asyncio.Lock)
 
     async def keys(self, settings: Settings, token: str) -> list[Any]:
-        """Return the keys that may have signed a token.
+        """Return the public keys that may verify the signature of the JWT `token`.
 
         Raises:
             ConsulError: The keys cannot be fetched from the issuer, or the token is
@@ -112,7 +113,7 @@ class KeySets:
 
 
 async def fetch_keys(settings: Settings) -> dict[str, Any]:
-    """Return an issuer's current keys by key ID.
+    """Fetch a JWT issuer's current public keys, and return them keyed by key ID.
 
     Raises:
         ConsulError: The keys cannot be fetched.

@@ -1,6 +1,6 @@
 """Auth methods of type `jwt`. PyJWT checks signatures, algorithms, audiences, issuers and times.
 
-Source: Consul's documentation of the method; RFC 7519.
+The behavior follows Consul's documentation of the JWT auth method, and RFC 7519.
 """
 
 from __future__ import annotations
@@ -58,16 +58,17 @@ class Settings:
         discovery_url: The issuer's OIDC discovery URL, instead of `keys` or `keys_url`.
         authority: The CA certificate, in PEM, that verifies the server at `keys_url` or
             `discovery_url`; "" for the system's CAs.
-        algorithms: The allowed algorithms.
+        algorithms: The allowed signature algorithms.
         audiences: The allowed audiences. A token must name at least one of them.
         issuer: The issuer that a token must name; "" for any issuer.
         claims: Maps claim names to the attribute names that binding rules use as `value.NAME`.
         lists: Maps the names of list claims to the attribute names that binding rules use as
             `list.NAME`.
-        expiration_leeway: Seconds for which a token without an expiration time is valid.
-        start_leeway: Seconds for which a token with only an expiration time is valid before that
-            time.
-        skew: Seconds by which clocks may differ.
+        expiration_leeway: Seconds for which a token without an `exp` claim remains valid after the
+            later of its `nbf` and `iat` times.
+        start_leeway: Seconds before its `exp` time at which a token without `nbf` and `iat` claims
+            becomes valid.
+        skew: The allowed clock skew between the issuer and this server, in seconds.
     """
 
     keys: tuple[str, ...] = ()
@@ -85,7 +86,7 @@ class Settings:
 
 
 def read_settings(config: dict[str, Any]) -> Settings:
-    """Return the settings in a method's `Config`.
+    """Parse and validate the `Config` of a `jwt` auth method.
 
     Raises:
         ValueError: The settings are invalid.
@@ -130,10 +131,10 @@ def _leeway(nanoseconds: int, default: float) -> float:
 
 
 def verify(token: str, keys: Iterable[Any], settings: Settings) -> dict[str, Any]:
-    """Return the claims of a token that one of the keys has signed.
+    """Verify the signature and the claims of a JWT, and return the claims.
 
     Args:
-        token: The token.
+        token: The encoded JWT, which one of `keys` must have signed.
         keys: Public keys, in PEM or as PyJWT objects.
         settings: The conditions that the token must meet.
 

@@ -1,6 +1,7 @@
 """Auth methods of type `kubernetes`: the Kubernetes API server identifies a token's owner.
 
-Source: Consul's documentation of the method; the TokenReview and ServiceAccount of Kubernetes' API.
+The behavior follows Consul's documentation of the Kubernetes auth method, and the TokenReview and
+ServiceAccount resources of the Kubernetes API.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ CONFIG: Final = Shape(
     },
 )
 
-#: The annotation of a service account that names its service.
+#: The service account annotation whose value replaces the account's name in binding rules.
 SERVICE_NAME: Final = "consul.hashicorp.com/service-name"
 
 

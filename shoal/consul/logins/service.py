@@ -28,7 +28,7 @@ from shoal.node.wire.responses import Answer, Done, Refused
 
 LOGGER = logging.getLogger("shoal.consul.logins")
 
-#: Handles the requests that agents forward; see `wan.relay`.
+#: An async function that handles an encoded request from another agent; see `wan.relay`.
 Relay: TypeAlias = Callable[[bytes], Awaitable[Answer]]
 
 #: The maximum length of a bearer token, in characters.
@@ -41,7 +41,8 @@ class LoginService:
     Args:
         datacenter: The name of the local datacenter.
         link: The client that reads and writes the replicated state.
-        node: The local server, whose replica has the secret of the servers' own token.
+        node: The local server. Its replica provides the servers' internal ACL token, with which the
+            service reads auth methods and creates tokens.
     """
 
     def __init__(self, datacenter: str, link: StateClient, node: ConsulNode) -> None:
@@ -59,7 +60,8 @@ class LoginService:
             meta: Metadata for the description of the new token.
 
         Raises:
-            ConsulError: The method is unknown, the token is not valid, or no rule matches.
+            ConsulError: The auth method is unknown, the bearer token is invalid, or no binding rule
+                matches.
         """
         replica = self._node.replica_here
         assert replica is not None, "only servers have a login service"
@@ -132,7 +134,10 @@ def encode_login(method: str, token: str, meta: dict[str, str]) -> bytes:
 
 
 async def check_method(method: Record) -> None:
-    """Validate an auth method; for a `jwt` method with a key URL, also fetch the issuer's keys.
+    """Validate an auth method.
+
+    For a `jwt` method with a JWKS or OIDC discovery URL, also check that the issuer's public keys
+    can be fetched.
 
     Raises:
         ConsulError: The auth method is invalid, or the issuer does not respond.

@@ -1,4 +1,4 @@
-"""The web page at `/ui/`: files that are sent to the browser unchanged.
+"""The web UI at `/ui/`, which consists of static files.
 
 | file | responsibility |
 |---|---|
@@ -49,7 +49,7 @@ def _contents() -> dict[str, Response]:
 
 
 def answer(path: str, method: str) -> Response:
-    """Return the response with the file for a path below `/ui/`."""
+    """Return the HTTP response for a static file under `/ui/`; 404 if there is no such file."""
     if method not in {"GET", "HEAD"}:
         return empty(405, headers={"Allow": "GET,HEAD"})
     return _contents().get(path) or empty(404)

@@ -1,1 +1,1 @@
-"""Pure functions on plain values: no state, clock or network."""
+"""Consul's parsing, validation and formatting logic, with no I/O and no replicated state."""

@@ -20,7 +20,7 @@ SIZE_MAX: Final = 1 << 32
 
 
 class BadArchive(ValueError):
-    """The data is not a snapshot; the message is Consul's."""
+    """The data is not a valid snapshot archive; the error message follows Consul's wording."""
 
 
 def pack(meta: dict[str, Any], state: bytes) -> bytes:
@@ -44,7 +44,7 @@ def pack(meta: dict[str, Any], state: bytes) -> bytes:
 
 
 def unpack(data: bytes) -> tuple[dict[str, Any], bytes]:
-    """Return the metadata and the state in an archive.
+    """Return the metadata and the serialized cluster state in a snapshot archive.
 
     Raises:
         BadArchive: `data` is not a snapshot, or is damaged.

@@ -1,4 +1,4 @@
-"""The autopilot settings in configuration files, which are a new cluster's initial settings."""
+"""Parses the `autopilot` configuration block, which sets a new cluster's autopilot settings."""
 
 from __future__ import annotations
 
@@ -27,7 +27,9 @@ _READERS: Final[dict[str, Callable[[Any], Any]]] = {
 
 
 def read_autopilot(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings under their names in the HTTP API.
+    """Validate the `autopilot` configuration block, and convert it to the HTTP API's format.
+
+    Names are converted to CamelCase, and durations to nanoseconds.
 
     Raises:
         ValueError: A setting is unknown, or has an invalid value.

@@ -19,9 +19,9 @@ ORDER: Final = (PASSING, WARNING, CRITICAL)
 
 #: The default number of bytes of a check's output that are kept.
 OUTPUT_MAX: Final = 4096
-#: The minimum interval between two runs, in seconds.
+#: The minimum interval between two runs of a health check, in seconds.
 INTERVAL_MIN: Final = 1.0
-#: The minimum seconds for which a service must be critical before it is deregistered.
+#: The minimum time, in seconds, for which a service must be critical before it is deregistered.
 REAP_MIN: Final = 60.0
 
 
@@ -40,8 +40,8 @@ class Streak:
     The first result takes effect immediately.
 
     Attributes:
-        successes_needed: The number of consecutive passing or warning results needed before such a
-            result takes effect.
+        successes_needed: The number of consecutive passing or warning results needed before the
+            status becomes passing or warning.
         failures_needed: The number of consecutive critical results needed before the status becomes
             critical.
 
@@ -68,7 +68,7 @@ class Streak:
 
 
 class Tail:
-    """Keeps only the end of an output, to bound memory use.
+    """Keeps only the last `size` bytes of a health check's output, to bound memory use.
 
     Args:
         size: The number of bytes to keep.
@@ -80,7 +80,7 @@ class Tail:
         self.total = 0
 
     def add(self, data: bytes) -> None:
-        """Add a piece of the output."""
+        """Append `data` to the output, and discard the oldest bytes beyond the size limit."""
         self.total += len(data)
         self._kept = (self._kept + data)[-self._size :]
 
@@ -113,7 +113,7 @@ def output_max(definition: Mapping[str, Any], limit: int = 0) -> int:
 
 
 def aliased(checks: Iterable[Mapping[str, Any]]) -> Result:
-    """Return the result of an alias check: the worst result among `checks`."""
+    """Return the result of an alias check: the worst result among the aliased `checks`."""
     worst = max(checks, key=lambda check: ORDER.index(check["Status"]), default=None)
     if worst is None or worst["Status"] == PASSING:
         return Result(PASSING, "All checks passing.")

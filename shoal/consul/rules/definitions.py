@@ -24,7 +24,7 @@ from shoal.consul.rules.shapes import (
     texts,
 )
 
-#: A definition, or a part of one.
+#: A decoded service or health check definition, or a nested object of such a definition.
 Definition: TypeAlias = dict[str, Any]
 
 STATUSES: Final = ("passing", "warning", "critical")
@@ -95,7 +95,7 @@ def _check_type(value: Any, field: str) -> Definition:
     return {name: part for name, part in check.items() if name not in _OWN}
 
 
-#: A check that is registered separately from a service.
+#: The JSON schema of a health check that is registered separately from a service.
 CHECK: Final = Shape("structs.CheckDefinition", _CHECK, aliases=_aliases(_CHECK) | _ARGUMENTS)
 
 _SERVICE_FIELDS: Final[dict[str, Kind]] = {
@@ -121,14 +121,14 @@ SERVICE: Final = Shape("structs.Alias", _SERVICE_FIELDS, aliases=_aliases(_SERVI
 
 
 class Invalid(ValueError):
-    """A definition is invalid; the message is Consul's."""
+    """A service or check definition is invalid; the error message follows Consul's wording."""
 
 
 # --- services
 
 
 def read_service(definition: Definition) -> tuple[Definition, list[Definition]]:
-    """Return a service as the catalog stores it, and the definitions of its checks.
+    """Validate a service definition; return the catalog record and the check definitions.
 
     Raises:
         Invalid: `definition` is invalid.
@@ -187,7 +187,7 @@ def check_meta(
     """Reject metadata with too many pairs, or with an invalid pair.
 
     Args:
-        meta: The pairs.
+        meta: The metadata as key-value pairs.
         what: The name of the metadata in error messages.
         may_be_consuls: Whether keys may begin with the reserved prefix "consul-".
 
@@ -217,8 +217,8 @@ def check_meta(
 def _tagged_addresses(given: Definition | None, address: str, port: int) -> Definition | None:
     """Return a service's tagged addresses.
 
-    If `address` is an IP address, it is the default for the LAN and WAN entries of its IP version,
-    such as `lan_ipv4` and `wan_ipv4`.
+    If `address` is an IP address, `address` and `port` are the default for `lan_ipv4` and
+    `wan_ipv4`, or for `lan_ipv6` and `wan_ipv6`, depending on the IP version.
     """
     addresses = {
         tag: {"Address": tagged.get("Address", ""), "Port": tagged.get("Port", 0)}
@@ -264,7 +264,10 @@ def validate_check(check: Definition) -> None:
 
 
 def kind_of(check: Definition) -> str:
-    """Return a check's type; if the check has fields of several types, a fixed priority decides.
+    """Return a health check's type, such as "http" or "ttl"; "" if no field selects a type.
+
+    If the definition has fields of several types, the first of these types applies: alias, docker,
+    grpc, http, ttl, tcp, script, h2ping.
 
     >>> kind_of({"HTTP": "http://localhost/", "TCP": "localhost:80"}), kind_of({"TTL": 5})
     ('http', 'ttl')

@@ -1,7 +1,7 @@
 """Builds the DNS records for a question from the results of a catalog lookup.
 
-An address may itself be a host name. The caller resolves such names beforehand, and passes
-their records in `known`, keyed by name.
+The address of a node or service may be a host name instead of an IP address. The caller resolves
+host names beforehand, and passes their records in the argument `known`, keyed by host name.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ class Record(NamedTuple):
         name: The name that the record belongs to.
         type: "A", "AAAA", "CNAME", "NS", "PTR", "SOA", "SRV" or "TXT".
         ttl: Seconds for which clients may cache the record.
-        data: The record's values, in the order of the type's fields.
+        data: The record's RDATA fields in wire order, such as (priority, weight, port, target) for
+            SRV.
     """
 
     name: str
@@ -35,13 +36,13 @@ class Record(NamedTuple):
 
 @frozen(kw_only=True)
 class Answer:
-    """The answer to a question.
+    """The response code and the record sections of a DNS response.
 
     Attributes:
         code: "NOERROR", "NXDOMAIN", "SERVFAIL", "REFUSED" or "NOTIMP".
         records: The records of the answer section.
-        authority: Records that name the servers for the Consul domain.
-        additional: Records that the client would query next.
+        authority: The records of the authority section: the SOA or NS records of the Consul domain.
+        additional: The records of the additional section, such as the addresses of SRV targets.
         is_ours: Whether the answer is authoritative.
         for_subnet: Whether the answer depends on the client's subnet.
     """
@@ -86,8 +87,8 @@ def node_answer(
 def meta_records(name: str, ttl: int, node: Mapping[str, Any]) -> Iterator[Record]:
     """Yield a TXT record `key=value` for each pair in a node's `Meta`.
 
-    If the key begins with "rfc1035-", the record contains only the value. User-defined pairs come
-    first, because the answer may be truncated.
+    If a metadata key begins with "rfc1035-", its record contains only the value. Pairs whose key
+    begins with "consul-" come last, because the answer may be truncated.
     """
     pairs = (node.get("Meta") or {}).items()
     for key, value in sorted(pairs, key=lambda pair: pair[0].startswith("consul-")):
@@ -96,7 +97,11 @@ def meta_records(name: str, ttl: int, node: Mapping[str, Any]) -> Iterator[Recor
 
 
 def address_records(name: str, kind: str, ttl: int, address: str, known: Known) -> Iterator[Record]:
-    """Yield the records that resolve a name to an address, which may itself be a host name."""
+    """Yield the DNS records that resolve `name` to `address`, for the query type `kind`.
+
+    An IP address yields an A or AAAA record if `kind` allows that record. A host name yields a
+    CNAME record, followed by the host name's records in `known`.
+    """
     if not is_ip(address):
         target = rooted(address)
         yield Record(name, "CNAME", ttl, (target,))
@@ -128,7 +133,10 @@ def address_of(instance: Mapping[str, Any]) -> str:
 
 
 def is_healthy(instance: Mapping[str, Any], *, only_passing: bool) -> bool:
-    """Return whether an instance's check statuses allow it to appear in answers."""
+    """Return whether a service instance is healthy enough to appear in DNS answers.
+
+    No check may be critical. With `only_passing`, every check must be passing.
+    """
     statuses = {check["Status"] for check in instance["Checks"]}
     return not (statuses - {"passing"} if only_passing else "critical" in statuses)
 
@@ -198,11 +206,11 @@ def _srv_target(
     """Return the target name of an instance's SRV record, and the target's addresses.
 
     Args:
-        config: The settings of DNS.
+        config: The DNS settings.
         ttl: Seconds for which clients may cache the addresses.
-        instance: The instance.
+        instance: The service instance, with its `Node` and `Service` records.
         known: The resolved records of addresses that are host names.
-        own: The name of the instance's node.
+        own: The DNS name of the instance's node, `NODE.node.DC.DOMAIN`.
     """
     address = address_of(instance)
     if not is_ip(address):
@@ -214,7 +222,11 @@ def _srv_target(
 
 
 def _weight(instance: Mapping[str, Any]) -> int:
-    """Return the weight of an instance in an SRV record: its share of the load."""
+    """Return a service instance's SRV weight, limited to the range 0 to 65535.
+
+    The weight is the service's `Warning` weight if any check has a warning, and otherwise the
+    `Passing` weight.
+    """
     weights = instance["Service"].get("Weights") or {}
     # The checks of an instance in another datacenter may be None.
     has_warning = any(check["Status"] == "warning" for check in instance["Checks"] or ())
@@ -226,7 +238,7 @@ def _weight(instance: Mapping[str, Any]) -> int:
 
 
 def address_answer(config: DnsConfig, question: str, kind: str, address: str) -> Answer:
-    """Return the answer for a name `HEX.addr`, which encodes the address in hexadecimal."""
+    """Return the answer to a query for `HEX.addr`, where HEX is `address` in hexadecimal."""
     records = [*address_records(question, "ANY", config.node_ttl, address, {})] if address else []
     fits = kind in {"ANY", *(record.type for record in records)}
     return Answer(records=records) if fits else Answer(additional=records)

@@ -36,10 +36,10 @@ class DnsConfig:
             EDNS.
         a_record_limit: The maximum number of addresses in any answer; 0 for no limit.
         disable_compression: Whether DNS name compression is disabled.
-        enable_additional_node_meta_txt: Whether answers about nodes also contain their
-            `Meta`.
+        enable_additional_node_meta_txt: Whether node and SRV answers include the node's metadata as
+            TXT records in the additional section.
         allow_stale: Whether any server may answer, even if its state is stale.
-        recursor_timeout: Seconds to wait for a recursor.
+        recursor_timeout: Seconds to wait for each upstream DNS server (recursor).
         soa: The timers of the SOA record.
     """
 
@@ -79,7 +79,7 @@ _WITHOUT_EFFECT: Final = frozenset({"cache_max_age", "max_stale", "use_cache", "
 
 
 def read_dns_config(domain: str, given: Mapping[str, Any]) -> DnsConfig:
-    """Return the settings of DNS in an agent's configuration.
+    """Validate the `dns_config` block `given`, and return the DNS settings for `domain`.
 
     Raises:
         ValueError: A setting is unknown, or has an invalid value.

@@ -18,7 +18,7 @@ from attrs import frozen
 
 
 class Kind(Enum):
-    """The kind of record that a name refers to."""
+    """The kind of lookup that a DNS name requests."""
 
     NODE = auto()
     SERVICE = auto()
@@ -36,7 +36,7 @@ class Target:
     Attributes:
         kind: The kind of target.
         name: The name of the node, service or query, or an address.
-        tag: The tag that an instance must have; "" for any.
+        tag: The tag that a service instance must have; "" for any.
         datacenter: The datacenter; "" for the local datacenter.
     """
 
@@ -56,13 +56,13 @@ _NOTHING: Final = Target(Kind.NOTHING)
 
 
 def read_name(name: str, domains: Iterable[str], *, is_srv: bool) -> Target:
-    """Return the target that a name refers to.
+    """Parse a DNS name into the node, service, prepared query or address to look up.
 
     Args:
         name: The name, ending with a dot.
         domains: The Consul domains, each ending with a dot.
-        is_srv: Whether the query is for an SRV record. If so, `_NAME._TAG` needs no `service`
-            label.
+        is_srv: Whether the query is for an SRV record. In an SRV query, a name of the form
+            `_NAME._TAG` may omit the `service` label.
 
     >>> read_name("v1.web.service.dc2.consul.", ["consul."], is_srv=False)
     Target(kind=<Kind.SERVICE: 2>, name='web', tag='v1', datacenter='dc2')
@@ -78,7 +78,7 @@ def read_name(name: str, domains: Iterable[str], *, is_srv: bool) -> Target:
 
 
 def _read_labels(labels: list[str], *, is_srv: bool) -> Target:
-    """Return the target that the labels before the domain refer to."""
+    """Parse the DNS labels that precede the Consul domain, such as ["web", "service"]."""
     for at in reversed(range(len(labels))):
         if (kind := _KINDS.get(labels[at])) is not None:
             parts, rest = labels[:at], labels[at + 1 :]

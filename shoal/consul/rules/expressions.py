@@ -13,7 +13,7 @@ _OPTIONS.max_mem = 1 << 20
 
 
 class BadExpression(ValueError):
-    """A string is not a valid regular expression; the message is Go's."""
+    """A string is not a valid regular expression; the error message follows Go's wording."""
 
 
 @lru_cache(256)

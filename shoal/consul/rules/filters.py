@@ -5,9 +5,10 @@
            | SEL "is" ["not"] "empty" | SEL ["not"] "matches" VALUE
     SEL   := NAME ("." NAME | "[" STRING "]")*
 
-A `Fields` value maps each field of a response to the field's type. A list of records matches if any
-of the records matches. If a selector names a key that a map lacks, the operators `==`, `in` and
-`is not empty` are false, and all other operators are true.
+A `Fields` value maps each field of a response to the field's type. If a selector passes through a
+list of records, the comparison is true if it is true for any record in the list. If a selector
+names a key that a map lacks, the operators `==`, `in` and `is not empty` are false, and all other
+operators are true.
 
 Source: hashicorp/go-bexpr.
 """
@@ -25,8 +26,8 @@ TEXT: Final = "text"
 NUMBER: Final = "number"
 FLAG: Final = "flag"
 
-#: A field's type: one of the constants above, a map with arbitrary keys (`{"*": TEXT}`), a record,
-#: or a list.
+#: A field's type: `TEXT`, `NUMBER`, `FLAG`, a map with arbitrary keys (`{"*": TEXT}`), a record
+#: (`{"Port": NUMBER}`), or a list (`[TEXT]`).
 Fields: TypeAlias = "str | Mapping[str, Fields] | list[Fields]"
 
 Test: TypeAlias = Callable[[Any], bool]
@@ -89,7 +90,7 @@ def select(expression: str, fields: Fields, values: Iterable[T]) -> list[T]:
 
 
 class _Parser:
-    """Reads an expression from left to right."""
+    """A recursive descent parser that compiles a filter expression into a predicate."""
 
     def __init__(self, text: str, fields: Fields) -> None:
         self._fields = fields

@@ -22,7 +22,11 @@ class Networks:
         self._networks = [ip_network(text) for text in texts]
 
     def has(self, host: str) -> bool:
-        """Return whether an IP address is in one of the networks; False for an invalid address."""
+        """Return whether the IP address `host` is in one of the networks.
+
+        If the set of networks is empty, return True for any `host`. Otherwise, return False if
+        `host` is not a valid IP address.
+        """
         if not self._networks:
             return True
         try:

@@ -36,7 +36,9 @@ def is_original(state: bytes) -> bool:
 
 
 def read_records(state: bytes) -> dict[str, list[dict[str, Any]]]:
-    """Return the records, grouped by type. The values of key-value entries are bytes.
+    """Return the importable records of a HashiCorp Consul snapshot, grouped by record type.
+
+    The values of KV entries are converted to bytes.
 
     Raises:
         BadArchive: `state` is damaged.

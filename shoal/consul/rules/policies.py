@@ -1,7 +1,8 @@
 """Parses Consul's ACL rules, with Consul's error messages.
 
-Unknown resources are ignored, as in Consul, although the parser of `kvstore` rejects them. Rules
-are case-insensitive, except for labels such as key prefixes and service names.
+Rules for unknown resource types are ignored, as in Consul, although the ACL parser of `kvstore`
+rejects such rules. Rules are case-insensitive, except for labels such as key prefixes and service
+names.
 
 Source: Consul acl/policy.go, acl/policy_authorizer.go.
 """
@@ -18,17 +19,20 @@ from kvstore.errors import RulesError
 
 
 class BadRules(ValueError):
-    """The rules cannot be parsed; the message is Consul's."""
+    """ACL rules cannot be parsed; the error message follows Consul's wording."""
 
 
 class GrantsNothing(BadRules):
-    """A rule grants nothing. Consul rejects such rules, but stored policies may contain them."""
+    """An ACL rule is malformed and has no effect, such as `agent = "read"` without a block.
+
+    Consul rejects such rules, but policies that Shoal has already stored may contain them.
+    """
 
 
 _LEVELS: Final = {level.name.lower(): level for level in Level}
 
-#: For each resource: the type of its rules in Consul's source, and the field that holds a rule's
-#: label.
+#: Maps each ACL resource to the Go type of its rules in Consul's source code, and to the Go field
+#: that holds a rule's label. Error messages show both names.
 _GO: Final = {
     "agent": ("AgentRule", "Node"),
     "event": ("EventRule", "Event"),
@@ -51,8 +55,10 @@ def read_rules(
 
     Args:
         text: HCL or JSON.
-        legacy: Whether every label is a prefix, as before Consul 1.4.
-        capitals: Whether access levels may contain capital letters, which older servers reject.
+        legacy: Whether every label, such as "a" in `key "a"`, matches as a prefix, as before Consul
+            1.4.
+        capitals: Whether to accept access levels with capital letters, such as "READ". Older Shoal
+            servers reject such levels.
         is_new: Whether to reject rules that grant nothing, like `agent = "read"` without a block.
             Stored policies may contain such rules.
 
@@ -104,7 +110,7 @@ def _check_intentions(form: str, labels: tuple[Item, ...]) -> None:
 
 
 def _no_block(text: str, item: Item) -> str:
-    """Return the message for a resource whose value is not a block."""
+    """Return Consul's error message for an ACL resource whose value is not an HCL block."""
     place = "-"
     if not text.lstrip().startswith("{"):
         found = _BEFORE_VALUE.match(text, item.offset)

@@ -1,4 +1,4 @@
-"""The `Shape` of each record that clients send to the catalog, and the fields for `?filter=`."""
+"""The JSON schemas (`Shape`) of catalog records, and the fields that `?filter=` can test."""
 
 from __future__ import annotations
 
@@ -169,7 +169,7 @@ _ADDRESSES: Final[Fields] = {"*": {"Address": IS_TEXT, "Port": IS_NUMBER}}
 _WEIGHTS: Final[Fields] = {"Passing": IS_NUMBER, "Warning": IS_NUMBER}
 _MAP: Final[Fields] = {"*": IS_TEXT}
 
-#: A field's type in filters, by the function that decodes the field.
+#: Maps the function that decodes a JSON field to the field's type in filter expressions.
 _KINDS: Final[dict[Kind, Fields]] = {
     TEXT: IS_TEXT,
     FLAG: IS_FLAG,
@@ -183,7 +183,7 @@ _WITHOUT: Final = ("CreateIndex", "ModifyIndex", "ExposedPort")
 
 
 def _fields(shape: Shape) -> dict[str, Fields]:
-    """Return the fields of a record that filters may name."""
+    """Return the fields of `shape` that a filter expression may test, with their types."""
     named = {name: kind for name, kind in shape.fields.items() if name not in _WITHOUT}
     return {name: _KINDS[kind] for name, kind in named.items() if kind in _KINDS}
 

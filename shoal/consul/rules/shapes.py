@@ -4,8 +4,8 @@ Field names are case-insensitive. Values of the wrong type are rejected, and so 
 unless the shape sets `is_open`.
 
 A `Shape` lists the fields that a record may have, each with the function (`Kind`) that reads the
-field. The decoded record has its fields in the order of the shape, so that equal records have equal
-bytes in the log. Fields that the JSON omits get no default value.
+field. The decoded record has its fields in the order of the shape, so that equal records are
+serialized identically in the Raft log. Fields that the JSON omits get no default value.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from shoal.parsing.durations import SECOND, parse_duration
 
 
 class Malformed(ValueError):
-    """The JSON does not fit the shape; the message is Go's."""
+    """The JSON is invalid or does not match its schema; the error message follows Go's wording."""
 
 
 class UnknownField(Malformed):
-    """The JSON has a field that the shape lacks.
+    """A JSON object has a field that its schema (`Shape`) does not define.
 
     Attributes:
         path: The path to the field, with the names as the client sent them.
@@ -177,7 +177,11 @@ def moment(value: Any, field: str) -> float:
 
 
 def delay(value: Any, field: str) -> int:
-    """Read a duration as `duration` does, but treat a JSON number below 1,000 as seconds."""
+    """Read a session's lock delay, and return nanoseconds.
+
+    The value is a string such as "10s", or a number. A number below 1,000 means seconds, and any
+    other number means nanoseconds.
+    """
     if value == "":
         raise Malformed('time: invalid duration ""')
     read = duration(value, field)
@@ -185,7 +189,7 @@ def delay(value: Any, field: str) -> int:
 
 
 def list_of(kind: Kind) -> Kind:
-    """Return a `Kind` that reads a list, and reads each item with `kind`."""
+    """Return a decoder for a JSON array, which decodes each non-null item with `kind`."""
 
     def read(value: Any, field: str) -> list[Any]:
         if not isinstance(value, list):
@@ -201,7 +205,7 @@ def texts(value: Any, field: str) -> list[str]:
 
 
 def map_of(kind: Kind) -> Kind:
-    """Return a `Kind` that reads an object with arbitrary keys, and each value with `kind`."""
+    """Return a decoder for a JSON object with any keys, which decodes each value with `kind`."""
 
     def read(value: Any, field: str) -> dict[str, Any]:
         if not isinstance(value, dict):
@@ -216,7 +220,7 @@ def map_of(kind: Kind) -> Kind:
 
 
 class Shape:
-    """The fields of a record.
+    """The schema of a JSON object: the allowed fields, each with the function that decodes it.
 
     Args:
         name: The name of the record's type in Consul's source code, used in error messages.
@@ -243,11 +247,11 @@ class Shape:
         self._is_open = is_open
 
     def __call__(self, value: Any, field: str) -> dict[str, Any]:
-        """Read a nested record. This method makes a shape usable as a `Kind`."""
+        """Decode a nested JSON object, so that a `Shape` can be the decoder of a field."""
         return self.read(value, field) or {}
 
     def read(self, value: Any, field: str = "") -> dict[str, Any] | None:
-        """Return the fields that `value` has, in the order of the shape; None for null.
+        """Decode the JSON object `value` into a dict in schema order; return None for null.
 
         Raises:
             Malformed: `value` does not fit the shape.

@@ -17,11 +17,11 @@ _NAMES: Final = ("name.full", "name.prefix", "name.suffix", "agent.segment")
 
 
 class BadTemplate(ValueError):
-    """A template cannot be rendered; the message is Consul's."""
+    """A prepared query template is invalid; the error message follows Consul's wording."""
 
 
 def check_template(query: Mapping[str, Any]) -> None:
-    """Reject a query whose template cannot be rendered.
+    """Reject a prepared query whose template cannot be rendered.
 
     Raises:
         BadTemplate: The template cannot be rendered.

@@ -19,7 +19,7 @@ def without_password(text: str) -> str:
 
 
 def check_uuid(text: str) -> str | None:
-    """Return the error for a string that is not a UUID; None for a valid UUID.
+    """Return Consul's error message if `text` is not a UUID, and otherwise None.
 
     >>> check_uuid("nonsense")
     'index error: UUID must be 36 characters'

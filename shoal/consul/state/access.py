@@ -1,4 +1,4 @@
-"""The permissions of a request, as the functions of `state` check them."""
+"""The ACL permissions of a request, which the read and write functions of `state` check."""
 
 from __future__ import annotations
 
@@ -28,10 +28,13 @@ class Access(Protocol):
         """Return whether a permission is granted, such as `WRITE` on the service "web"."""
 
     def allows_all(self, prefix: str, level: Level) -> bool:
-        """Return whether a permission is granted on all keys with a prefix."""
+        """Return whether access at `level` is granted on all KV keys that start with `prefix`."""
 
     def may_name(self, key: str) -> bool:
-        """Return whether a request may refer to a key or prefix; `Asked` denies hidden keys."""
+        """Return whether a request may refer to a KV key or prefix.
+
+        The `Asked` implementation returns False for the hidden keys that store internal records.
+        """
 
 
 class Everything:
@@ -58,9 +61,9 @@ EVERYTHING: Final = Everything()
 class Asked:
     """Wraps the permissions of one request, and records whether any permission has been checked.
 
-    The wrapper also protects Consul's own records, which are stored under hidden keys in the same
-    tree as the users' keys. No token, not even a management token, can access a hidden key through
-    the key-value API.
+    The wrapper also protects internal records such as nodes and tokens, which are stored under
+    hidden keys in the same tree as the users' keys. No token, not even a management token, can
+    access a hidden key through the key-value API.
 
     Args:
         access: The permissions of the request's token.
@@ -77,19 +80,22 @@ class Asked:
         self.lists_need_right = access.lists_need_right
 
     def allows(self, resource: str, label: str, level: Level) -> bool:
-        """Return whether a permission is granted; it is never granted on hidden keys."""
+        """Return whether a permission is granted; False for the hidden keys of internal records."""
         self.any_asked = True
         if resource == "key" and label.startswith(HIDDEN):
             return False
         return self._access.allows(resource, label, level)
 
     def allows_all(self, prefix: str, level: Level) -> bool:
-        """Return whether a permission covers all keys with a prefix; False for a hidden prefix."""
+        """Return whether the permission `level` is granted on all KV keys that start with `prefix`.
+
+        Return False if `prefix` is in the hidden key space that stores internal records.
+        """
         self.any_asked = True
         return self.may_name(prefix) and self._access.allows_all(prefix, level)
 
     def may_name(self, key: str) -> bool:
-        """Return whether a key or prefix is in the users' key space."""
+        """Return whether a KV key or prefix is outside the hidden key space of internal records."""
         self.any_asked = True
         return not key.startswith(HIDDEN)
 

@@ -1,9 +1,10 @@
 """Delays requests until the replicated ACL settings are as strict as the local configuration.
 
 Permissions are checked against ACL settings in the replicated state, which the leader writes after
-its election. Until then, the state has no settings, or has the settings from before the restart.
-The gate is local to one server. The gate controls which reads and proposals that server accepts,
-and never affects how a log entry is applied.
+its election. Until that write is applied, the state has no ACL settings, or has the settings from
+before the servers restarted with a new configuration. The gate is local to one server. The gate
+controls which reads and proposals that server accepts, and never affects how a log entry is
+applied.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ NOT_IN_EFFECT: Final = (
 
 @define
 class AclGate:
-    """The ACL settings in one server's configuration.
+    """Compares one server's configured ACL settings with the settings in the replicated state.
 
     Attributes:
         enabled: The setting `acl.enabled`.
@@ -39,7 +40,7 @@ class AclGate:
     has_caught_up: bool = False
 
     def is_open(self, stored: Record, *, writes: bool) -> bool:
-        """Return whether the `stored` ACL settings are strict enough to serve a request.
+        """Return whether the replicated ACL settings `stored` are as strict as the configured ones.
 
         If `writes` is true, the server must also have caught up with the log.
         """

@@ -1,9 +1,9 @@
 """Pre-checks the permissions of a write for each record, during a rolling upgrade.
 
-All servers must apply a log entry identically, so no server checks permissions per record in the
-log until the last server is upgraded. In the meantime, an upgraded server runs each write as a dry
-run with those checks. The server rejects a forbidden write instead of sending the write to the
-leader.
+Older servers do not check the permission for every record that a write changes. All servers must
+apply a log entry identically, so no server makes these per-record checks while applying log entries
+until the last server is upgraded. In the meantime, an upgraded server runs each write as a dry run
+with those checks. The server rejects a forbidden write instead of sending the write to the leader.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from shoal.consul.state.replica import ConsulReplica
 
 
 def is_needed(replica: ConsulReplica, token: str) -> bool:
-    """Return whether a write with the secret `token` needs the pre-check.
+    """Return whether a write needs a dry run that checks the permissions of the ACL `token`.
 
     The pre-check is needed until the servers check per-record permissions when they apply log
     entries. A write with the servers' internal token never needs the pre-check.

@@ -1,9 +1,10 @@
-"""Auth methods, binding rules, and the tokens of logins: `/v1/acl/auth-method`, `binding-rule`.
+"""Reads and writes auth methods, binding rules, and the ACL tokens that logins create.
 
-Servers that predate auth methods reject these calls. Upgraded servers therefore also reject the
-writes while any older server is in the cluster, because the replicas would otherwise diverge.
+Servers that predate auth methods reject the functions of this module. Upgraded servers therefore
+also reject the writes while any older server is in the cluster, because the replicas would
+otherwise diverge.
 
-Source: Consul's HTTP API documentation; the responses of version 1.7.3.
+The behavior follows Consul's HTTP API documentation and the responses of Consul 1.7.3.
 """
 
 from __future__ import annotations
@@ -161,7 +162,7 @@ def rule(state: Reader, id_: str) -> Found:
 
 
 def rules(state: Reader, name: str) -> Found:
-    """Return all binding rules, or the rules of one auth method."""
+    """Return the binding rules of the auth method `name`, or all rules if `name` is ""."""
     need(state.access, "acl", "", READ)
     every = state.records(_RULES)
     return state.found([each for each in every if not name or each["AuthMethod"] == name], _RULES)
@@ -183,7 +184,7 @@ def log_in(state: Draft, name: str, token: Record) -> Record:
     """Create and return a token for a login that a server has verified.
 
     Args:
-        state: The state.
+        state: The pending changes to the replicated state.
         name: The name of the auth method.
         token: The token's fields. Roles are given by name, and unknown roles are ignored.
     """

@@ -14,7 +14,8 @@ from shoal.consul.command.acl.output import (
 )
 from shoal.consul.command.line import CommandError, Line
 
-#: Maps command-line options to the fields of an auth method and of a binding rule.
+#: `_METHOD` maps each field of an auth method to its command-line option, and `_RULE` does the same
+#: for a binding rule.
 _METHOD: Final = {
     "Type": "type",
     "Description": "description",
@@ -56,7 +57,7 @@ def _need(line: Line, *options: str) -> None:
 
 
 def _method(line: Line, known: Record) -> Record:
-    """Return an auth method with the command-line options applied."""
+    """Return a copy of the auth method `known`, with the command-line options applied."""
     sent: Record = known | {"Name": line.get("name")} | _given(line, _METHOD)
     if "config" in line.values:
         try:

@@ -10,7 +10,7 @@ from shoal.consul.command.line import CommandError, Line
 from shoal.consul.rules.policies import BadRules, translate
 from shoal.parsing.text import read_text_file
 
-#: The paths of the list endpoints, by record type.
+#: Maps each ACL record type to its plural, which is the last path segment of its list endpoint.
 PLURALS: Final = {
     "auth-method": "auth-methods",
     "binding-rule": "binding-rules",
@@ -31,7 +31,9 @@ _KEYS: Final = ("ID", "Name", "ServiceName", "NodeName")
 
 
 def whole_id(line: Line, kind: str, given: str) -> str:
-    """Return the full ID for an ID prefix.
+    """Return the full ID of the ACL record of type `kind` whose ID starts with `given`.
+
+    `given` may also be the name of a built-in record: "global-management" or "anonymous".
 
     Raises:
         CommandError: No ID matches, or several do.
@@ -73,9 +75,10 @@ def links_of(line: Line) -> Record:
 
 
 def merged(known: list[Record] | None, new: list[Record]) -> list[Record]:
-    """Return the links or identities in `known`, followed by those in `new`.
+    """Merge two lists of policy links, role links, service identities or node identities.
 
-    An item of `known` is omitted if an item of `new` has the same ID or name.
+    The result contains the items of `known`, followed by the items of `new`. An item of `known` is
+    omitted if an item of `new` has the same ID or name.
     """
 
     def is_new(link: Record) -> bool:
@@ -85,7 +88,7 @@ def merged(known: list[Record] | None, new: list[Record]) -> list[Record]:
 
 
 def read_value(value: str) -> str:
-    """Return an option's value, reading a file for `@FILE` and standard input for `-`."""
+    """Return the content of FILE for `@FILE`, standard input for `-`, and otherwise `value`."""
     if value == "-":
         return sys.stdin.read()
     if not value.startswith("@"):
@@ -112,8 +115,8 @@ def named(line: Line, kind: str, about: Record) -> Record:
     return sent
 
 
-#: For each record type that only one option can select: that option, and the phrase for the option
-#: in error messages.
+#: Maps an ACL record type to the only command-line option that selects a record of that type, and
+#: to the option's description in error messages. Policies and roles accept `-id` or `-name`.
 _NEEDED: Final = {
     "auth-method": ("name", "the -name parameter"),
     "binding-rule": ("id", "the -id parameter"),

@@ -1,4 +1,4 @@
-"""Tokens, policies and roles as `shoal consul acl` prints them."""
+"""Formats ACL records, such as tokens and policies, for the output of `shoal consul acl`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,11 @@ _METHOD: Final = ("DisplayName", "MaxTokenTTL", "TokenLocality")
 
 
 def show(line: Line, record: Any, describe: Describe, between: str = "\n\n") -> int:
-    """Print a record or a list of them, as text or JSON."""
+    """Print one ACL record or a list of records, and return the exit code 0.
+
+    The output is JSON with `-format=json`. Otherwise `describe` formats each record, and `between`
+    separates the records.
+    """
     if line.get("format") == "json":
         print(json.dumps(record, indent=4))
         return 0
@@ -33,7 +37,7 @@ def show(line: Line, record: Any, describe: Describe, between: str = "\n\n") -> 
 
 
 def _meta(record: Record) -> list[tuple[str, Any]]:
-    """Return the rows that `-meta` adds."""
+    """Return the (label, value) rows for a record's hash and indexes, which `-meta` shows."""
     if "Hash" not in record:
         return []
     hash_ = base64.b64decode(record["Hash"]).hex()

@@ -9,7 +9,7 @@ from shoal.consul.command.line import CommandError, Line
 
 
 def _policy(line: Line, known: Record) -> Record:
-    """Return a policy with the command-line options applied."""
+    """Return a copy of the ACL policy `known`, with the command-line options applied."""
     sent = known | named(line, "policy", known)
     if line.get("from-token"):
         if line.get("rules"):

@@ -1,4 +1,4 @@
-"""`shoal consul acl token`, and the rules of legacy tokens."""
+"""`shoal consul acl token`, and the commands that bootstrap ACLs and translate legacy rules."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def token_clone(line: Line) -> int:
 
 
 def set_agent_token(line: Line) -> int:
-    """Set one of an agent's own tokens."""
+    """Set one of the ACL tokens that an agent is configured with, such as its default token."""
     if len(line.rest) != 2:
         raise CommandError(
             "This command requires two arguments: the token type and the token's secret ID",
@@ -84,7 +84,7 @@ def rules_of_token(line: Line, id_: str, *, is_secret: bool) -> str:
     Args:
         line: The command line.
         id_: The token's accessor ID or secret ID.
-        is_secret: Whether `id_` is the secret.
+        is_secret: Whether `id_` is the secret ID instead of the accessor ID.
     """
     if is_secret:  # keep the secret out of the path, which may be logged
         token = Client(line.target()._replace(token=id_)).get("/v1/acl/token/self")
