@@ -1,7 +1,7 @@
 """The member table: names, addresses, statuses, and when members failed or left.
 
-This module owns the records and the lookups: by name, by address, and at random. It is independent
-of intents, messages and events.
+This module stores one entry per member, and finds entries by name, by address or by random
+sampling. The module does not process join or leave intents, messages or events.
 """
 
 from __future__ import annotations
@@ -16,14 +16,15 @@ from serfevents.records import Address
 from serfevents.tags import decode_tags
 from serfevents.timers import Timer
 
-#: The number of random samples per requested member, before falling back to a scan of all members.
+#: The number of random picks that `Roster.sample` makes per requested member before it falls back
+#: to a scan of all members.
 _TRIES: Final = 3
 
 
 # Bit flags for the intents that are known at a member's newest Lamport time. With neither bit set,
-# the time is known only from a peer's state. The flags are plain integers for speed. A join takes
-# precedence over a leave with the same time, because the member that joined ignores such a leave
-# and does not refute it.
+# the Lamport time is known only from a peer's push/pull state. The flags are plain integers for
+# speed. A join takes precedence over a leave with the same time, because the member that joined
+# ignores such a leave and does not refute it.
 HEARSAY: Final = 0
 LEAVE: Final = 1
 JOIN: Final = 2
@@ -42,15 +43,17 @@ class Entry:
     """The local record of one member.
 
     Attributes:
-        member: The record for the application; its status is changed by `Roster.set_status` only.
+        member: The immutable `Member` that the application sees. Only `Roster.set_status` may
+            change the member's status.
         meta: The member's encoded tags.
-        status_ltime: Lamport time of the newest intent about the member.
+        status_ltime: The Lamport time of the newest join or leave intent about the member.
         evidence: Bit flags for the intents known at `status_ltime`: `JOIN`, `LEAVE` or both.
             `HEARSAY` (0) means that no intent was received, and `status_ltime` came from a peer's
             push/pull state.
         gone_at: When the member failed or left, in seconds on the caller's clock.
-        index: The entry's index in the list used for random sampling.
-        prune_timer: Armed while the member's pruning is pending.
+        index: The entry's position in the list from which `Roster.sample` picks members.
+        prune_timer: The timer that will remove the member from the member table after a forced
+            leave with `prune`; None if no removal is pending.
     """
 
     __slots__ = ("evidence", "gone_at", "index", "member", "meta", "prune_timer", "status_ltime")
@@ -71,7 +74,7 @@ class Entry:
 
 
 class Roster:
-    """All members, including this member.
+    """The table of all known members, including the local member and failed or left members.
 
     Attributes:
         failed: The names of failed members, in order of failure.
@@ -98,7 +101,7 @@ class Roster:
         return self._entries.get(name)
 
     def at(self, address: Address) -> Entry | None:
-        """Return the member at an address, or None. O(1)."""
+        """Return the entry of the member that has `address`, or None. O(1)."""
         name = self._by_address.get(address)
         return None if name is None else self._entries[name]
 
@@ -108,7 +111,7 @@ class Roster:
         return len(self._entries) - len(self.failed) - len(self.left)
 
     def add(self, name: str, address: Address, meta: bytes, versions: bytes) -> Entry:
-        """Add an unknown member, as alive."""
+        """Add a member that is not in the table yet, with the status alive; return its entry."""
         member = make_member(name, address, meta, ALIVE, versions)
         entry = Entry(member, meta, len(self._order))
         self._entries[name] = entry
@@ -158,7 +161,10 @@ class Roster:
             del self._by_address[member.address]
 
     def sample(self, count: int, rng: Random, fits: Callable[[Entry], bool]) -> list[Entry]:
-        """Return up to `count` random members that `fits` accepts; O(count) if it accepts most."""
+        """Return up to `count` distinct random entries for which `fits(entry)` is true.
+
+        The cost is O(count) if `fits` accepts most entries, and O(n) otherwise.
+        """
         order = self._order
         chosen: dict[str, Entry] = {}
         for _ in range(_TRIES * count):
@@ -171,7 +177,7 @@ class Roster:
         return rng.sample(fitting, min(count, len(fitting)))
 
     def dump(self) -> dict[str, dict[str, Any]]:
-        """Return every member as plain values, for a bug report. O(n)."""
+        """Return a JSON-compatible description of each member by name, for a bug report. O(n)."""
         return {
             entry.member.name: {
                 "status": entry.status.name.lower(),

@@ -1,10 +1,11 @@
-"""Key rotation: replaces all encryption keys with one key, in verified stages.
+"""Key rotation: replace the gossip encryption keys of all members with one new key.
 
-The stages are: install the new key, make it the primary key, and remove the old keys. Each stage is
-followed by a verification. The new key is used only once every member has it, and an old key is
-removed only once no member encrypts with it. A failed member that recovers later would lack the new
-key, so the rotation stops if any member is listed as failed. A stopped rotation reports its
-progress, and any member can run the rotation again.
+The stages are: install the new key, make it the primary key, and remove the old keys. After each
+stage, the rotation lists all members' keys to verify that the stage took effect. The new key is
+used only once every member has it, and an old key is removed only once no member encrypts with it.
+A failed member that recovers later would lack the new key, so the rotation stops if any member is
+listed as failed. A stopped rotation reports its progress, and any member can run the rotation
+again.
 
 Source: the procedure of Serf's and Consul's manuals (install, use, remove), plus the verification
 steps that those manuals leave to the operator.
@@ -38,7 +39,7 @@ NAMES_SHOWN: Final = 5
 
 
 class KeyRotation:
-    """Runs one rotation at a time."""
+    """Runs rotations of the gossip encryption key, at most one at a time."""
 
     __slots__ = ("_core", "_manager", "_roster", "_rotation")
 
@@ -61,7 +62,8 @@ class KeyRotation:
 
         Raises:
             RotationRunning: Another rotation is in progress.
-            QueueFull, PayloadTooLarge: As in `Queries.ask`.
+            QueueFull, PayloadTooLarge: The query that installs the new key cannot be sent, because
+                too many queries are pending or the query exceeds the size limit.
         """
         if self._rotation is not None:
             raise RotationRunning("a key rotation is already in progress")
@@ -73,7 +75,7 @@ class KeyRotation:
             raise
 
     def _ask(self, rotation: Rotation) -> None:
-        """Request that all members perform the next stage."""
+        """Send the keyring query for `rotation.stage`, or report that the rotation is done."""
         match rotation.stage:
             case Stage.INSTALL:
                 self._manager.ask(KeyChange.INSTALL.value, rotation.key, then=self._answered)
@@ -89,7 +91,10 @@ class KeyRotation:
                 self._manager.ask(LIST_KEYS, then=self._answered)
 
     def _answered(self, result: KeysAnswered) -> None:
-        """Check the members' responses, and continue or stop."""
+        """Start the next stage if `result` shows that all members completed the current stage.
+
+        Otherwise, stop the rotation and emit `RotationStopped`.
+        """
         rotation = self._rotation
         if rotation is None:
             return
@@ -107,7 +112,11 @@ class KeyRotation:
             self._stop(rotation, str(error), None)
 
     def _absentees(self, rotation: Rotation, result: KeysAnswered) -> str:
-        """Return why the next stage could lock out a member that did not respond, or ""."""
+        """Return why the rotation must stop for members that did not respond, or "" to continue.
+
+        A failed or newly joined member may lack the new key, so the next stage could leave that
+        member unable to communicate with the cluster.
+        """
         if rotation.stage not in (Stage.VERIFY_INSTALLED, Stage.VERIFY_USED):
             return ""
         if failed := sorted(self._roster.failed):
@@ -131,7 +140,10 @@ class KeyRotation:
 
 
 def _fault(rotation: Rotation, result: KeysAnswered) -> str:
-    """Return why a stage is not complete on all members; empty if it is."""
+    """Return why the keys listed in `result` fail the rotation's current verification stage.
+
+    Return "" if the verification succeeds, or if the current stage is not a verification.
+    """
     key = encode_key(rotation.key)
     match rotation.stage:
         case Stage.VERIFY_INSTALLED:
@@ -161,7 +173,10 @@ def _is_key(text: str) -> bool:
 
 
 def _advanced(rotation: Rotation, result: KeysAnswered) -> Rotation:
-    """Return the rotation, advanced past the stage that has completed."""
+    """Return a copy of `rotation` that describes the step after the completed step.
+
+    The `REMOVE` stage has one step for each old key.
+    """
     match rotation.stage:
         case Stage.VERIFY_INSTALLED:
             seen = [decode_key(text) for text, _ in result.keys]
@@ -184,11 +199,11 @@ _NEXT: Final = {
 
 
 def check_rotation(rotation: bytes | Rotation) -> Rotation:
-    """Validate a new key or a stopped rotation, and return it as a `Rotation`.
+    """Validate a new encryption key or a stopped rotation, and return a `Rotation` for it.
 
     Raises:
         TypeError: `rotation` is neither a key nor a `Rotation`.
-        ValueError: A key is not an AES key, or the rotation is complete.
+        ValueError: A key does not have 16, 24 or 32 bytes, or the rotation is already complete.
     """
     if isinstance(rotation, bytes):
         rotation = Rotation(rotation)
@@ -202,10 +217,10 @@ def check_rotation(rotation: bytes | Rotation) -> Rotation:
 
 
 def check_key(key: bytes) -> bytes:
-    """Return `key`, which must be an AES key.
+    """Check that `key` is a valid AES key, and return it unchanged.
 
     Raises:
-        TypeError, ValueError: `key` is not a valid key.
+        TypeError, ValueError: `key` is not a `bytes` object of 16, 24 or 32 bytes.
     """
     if not isinstance(key, bytes):
         raise TypeError(f"a key must be bytes, not {type(key).__name__}")

@@ -1,9 +1,10 @@
-"""The `SerfEvents` state machine: one member's events layer, without sockets, clock or threads.
+"""The `SerfEvents` state machine: a sans-I/O implementation of Serf's protocol for one member.
 
-This module contains the inputs, their validation, and the setup of the components. The protocol
-rules are in user_events.py, queries.py (outgoing), answers.py (incoming), membership.py (statuses
-and intents), keys.py (encryption keys) and conflict.py (name conflicts). It does not depend on
-memberlist: the caller turns memberlist's events into inputs, and the outputs into memberlist calls.
+This module contains the state machine's input methods, validates their arguments, and creates the
+components that implement the protocol. The protocol rules are in user_events.py, queries.py
+(outgoing queries), answers.py (incoming queries), membership.py (statuses and intents), keys.py
+(encryption keys) and conflict.py (name conflicts). The state machine does not depend on memberlist:
+the caller turns memberlist's events into inputs, and the outputs into memberlist calls.
 """
 
 from __future__ import annotations
@@ -73,8 +74,9 @@ MEMBERLIST_VERSIONS: Final = bytes((1, 5, 2))
 #: Maximum timeout of a query, in seconds.
 QUERY_TIMEOUT_MAX: Final = 86400.0
 
-#: The number of most recent events that a member without peers keeps queued for its first peer.
-#: Older events reach that peer only through a state exchange, so that they do not delay new events.
+#: The number of most recent user events that a member without peers keeps in its gossip queue until
+#: a peer joins. Older events reach that peer only through a push/pull state exchange, so that they
+#: do not delay new events.
 EVENTS_KEPT_ALONE: Final = 32
 
 _GOSSIPED: Final = (
@@ -86,10 +88,11 @@ _GOSSIPED: Final = (
 
 
 class SerfEvents:
-    """One member's Serf state machine; the caller supplies messages and time, and runs effects.
+    """One member's Serf state machine; the caller supplies messages and time, and does the I/O.
 
-    Every input takes the caller's monotonic time in seconds as its last positional argument and
-    queues outputs; `poll` returns them one by one. Options are keyword arguments.
+    Every input method takes the caller's monotonic time in seconds as its last positional argument.
+    Input methods queue outputs (events to report and I/O to perform), which `poll` returns one by
+    one. Options are keyword arguments.
 
     Args:
         name: The member's name, which must be unique in the cluster and at most 128 bytes.
@@ -102,13 +105,14 @@ class SerfEvents:
         now: The current time.
         tags: This member's tags. The `meta` property holds the encoded tags; pass that value to
             memberlist as the metadata.
-        versions: Six bytes: memberlist's minimum, maximum and current protocol version, then the
-            same three for Serf.
-        keys: Returns the keyring, primary key first; None if there is no encryption. The function
-            must be pure.
+        versions: Six bytes: memberlist's minimum, maximum and current protocol version, followed by
+            Serf's minimum, maximum and current protocol version. None selects the defaults.
+        keys: A function without side effects that returns the gossip encryption keys, primary key
+            first. Pass None if gossip is not encrypted.
         recovered: The state recovered from the snapshot of an earlier run.
-        forget_after: Overrides how long a failed or left member is kept. This pure function takes
-            the member and the configured timeout, and returns seconds.
+        forget_after: A function without side effects that overrides how long a failed or left
+            member stays in the member list. The function takes the member and the configured
+            timeout, and returns the timeout to use, in seconds.
 
     Raises:
         ValueError, TypeError: An argument is out of range or has the wrong type.
@@ -159,7 +163,7 @@ class SerfEvents:
         forget_after: Callable[[Member, float], float] | None,
         recovered: Recovered,
     ) -> None:
-        """Create the components and connect them."""
+        """Create the protocol components, and register the handler for each message type."""
         core, roster = self._core, Roster()
         self._roster = roster
         self._answers = Answers(core, roster, _after(recovered.query_clock))
@@ -185,7 +189,7 @@ class SerfEvents:
         }
 
     def _offer_rejoin(self, recovered: Recovered) -> None:
-        """Emit `Rejoin` with the members of an earlier run, in random order."""
+        """Emit `Rejoin` with the peers that the snapshot lists as alive, in random order."""
         core = self._core
         by_name = not self._address[1]
         others = [
@@ -224,19 +228,24 @@ class SerfEvents:
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """All known members, including this member and failed or left members, oldest first.
+        """All known members, in the order in which they were added to the member list.
+
+        The result includes this member, and members that have failed or left.
 
         Complexity: O(n).
         """
         return tuple(entry.member for entry in self._roster)
 
     def member(self, name: str) -> Member | None:
-        """Return a member's record regardless of its status, or None. O(1)."""
+        """Return the member called `name`, whatever its status, or None if it is unknown. O(1)."""
         entry = self._roster.get(check_text(name, "name"))
         return None if entry is None else entry.member
 
     def state(self, join: bool = False) -> bytes:  # noqa: ARG002 -- as memberlist asks for it
-        """Return the local push/pull state, for memberlist's `user_state`. Pure. O(n)."""
+        """Return the encoded Serf state that memberlist sends as `user_state` in a push/pull.
+
+        The call has no side effects, ignores `join`, and costs O(n).
+        """
         state = PushPull(
             event_ltime=self._core.event_clock.time,
             events=tuple(self._events.buffer),
@@ -246,7 +255,10 @@ class SerfEvents:
         return encode_state(state)
 
     def statistics(self) -> dict[str, str]:
-        """Return the statistics that `serf info` shows for this layer, under Serf's names."""
+        """Return the member counts, Lamport clocks, queue lengths and encryption status.
+
+        The names are the same as in the output of `serf info`.
+        """
         core, roster = self._core, self._roster
         values = {
             "members": len(roster),
@@ -264,7 +276,7 @@ class SerfEvents:
 
     @property
     def stats(self) -> Stats:
-        """The state machine's counters; read-only."""
+        """The state machine's metrics counters, which the caller must not modify."""
         return self._core.stats
 
     @property
@@ -284,11 +296,11 @@ class SerfEvents:
 
     @property
     def obsolete_broadcasts(self) -> tuple[int, ...]:
-        """The numbers of the queued broadcasts that the caller should cancel.
+        """The `Broadcast.number` of each broadcast that the caller should stop gossiping.
 
         Call `broadcast_finished` for each cancelled broadcast. A broadcast is obsolete if it is too
         old for any member to accept. While this member has no peers, the broadcasts of finished
-        queries are obsolete too. If it has no peers and no join is in progress, all event
+        queries are obsolete too. If this member has no peers and no join is in progress, all event
         broadcasts except the newest `EVENTS_KEPT_ALONE` are also obsolete.
         """
         core = self._core
@@ -308,7 +320,10 @@ class SerfEvents:
 
     @property
     def is_over(self) -> bool:
-        """Whether this member has left or was shut down. If so, inputs are ignored."""
+        """Whether this member has left or was shut down.
+
+        If so, network input is ignored, and methods such as `fire` raise `NotRunning`.
+        """
         return self._over
 
     # --- outputs and time --------------------------------------------------------------------
@@ -319,11 +334,14 @@ class SerfEvents:
         return outputs.popleft() if outputs else None
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` must be called, or None if no timer is set. Pure."""
+        """Return the time at which `handle_timeout` must be called, or None if no timer is set.
+
+        The call has no side effects.
+        """
         return self._core.timers.next()
 
     def handle_timeout(self, now: float) -> None:
-        """Fire each timer that is due at `now` once; an early call does nothing."""
+        """Fire each timer that is due at `now` once; do nothing if no timer is due."""
         self._advance(now)
         if self._over:
             return
@@ -335,7 +353,10 @@ class SerfEvents:
     # --- inputs from the network -------------------------------------------------------------
 
     def receive(self, payload: bytes, source: str | Address | None, now: float) -> None:
-        """Process a user message from memberlist, gossiped or direct; it may contain any bytes."""
+        """Process a user message that memberlist received by gossip or directly from a peer.
+
+        A malformed `payload` is rejected without raising an exception.
+        """
         if type(payload) is not bytes:
             raise TypeError(f"payload must be bytes, not {type(payload).__name__}")
         core = self._core
@@ -428,7 +449,11 @@ class SerfEvents:
     # --- reports of the driver ---------------------------------------------------------------
 
     def broadcast_finished(self, number: int, now: float) -> None:
-        """Report that a `Broadcast` was sent often enough, superseded or dropped."""
+        """Report that the `Broadcast` with this `number` is no longer being gossiped.
+
+        Call this method when the broadcast reaches its retransmit limit, is superseded by a newer
+        broadcast, or is dropped.
+        """
         is_running = self._enter(now)
         # Count this even after the state machine has stopped, because the queue depth matters after
         # `rejoin`.
@@ -441,16 +466,17 @@ class SerfEvents:
         Args:
             now: The current time.
             ignore_old: Whether to ignore the user events in the push/pull states that are merged
-                before `join_ended`.
+                between this call and `join_ended`. Those events were fired before the join.
         """
         if self._enter(now):
             self._ignore_old = ignore_old
             self._joins += 1
 
     def join_ended(self, contacted: int, now: float) -> None:
-        """Report that a join has ended after reaching `contacted` seeds.
+        """Report that memberlist's `join` has ended; `contacted` is the number of seeds reached.
 
-        If at least one seed was reached, this member broadcasts a join intent.
+        If at least one seed was reached and this member is not leaving, this member broadcasts a
+        join intent.
         """
         if not self._enter(now):
             return
@@ -460,12 +486,15 @@ class SerfEvents:
             self._membership.announce()
 
     def membership_left(self, now: float) -> None:
-        """Report that the memberlist `leave` that `LeaveMembership` requested is complete."""
+        """Report that memberlist has finished leaving, as requested by `LeaveMembership`."""
         if self._enter(now):
             self._departure.membership_left()
 
     def keyring_changed(self, number: int, now: float, *, error: str = "") -> None:
-        """Report that a `ChangeKeyring` is done and stored, or pass `error` if it failed."""
+        """Report the result of the `ChangeKeyring` output with this `number`.
+
+        Leave `error` empty if the keyring was changed and saved. Otherwise pass the error message.
+        """
         if self._enter(now):
             self._keys.changed(number, error)
 
@@ -506,22 +535,24 @@ class SerfEvents:
         timeout: float | None = None,
         broadcast: bool = True,
     ) -> int:
-        """Query all members, or those that match the filters, and return the query's number.
+        """Send a query to the members that match `nodes` and `tags`; return the query's number.
 
-        Outputs: `QueryAcknowledged` and `QueryAnswered` for each member, then `QueryFinished`.
+        Outputs: `QueryAcknowledged` for each acknowledgement, `QueryAnswered` for each response,
+        and finally `QueryFinished`. Each of these outputs contains the query's number.
 
         Args:
             name: The query's name. Names that match `_serf_*` are reserved, except for `_serf_ping`
-                without a payload. Members acknowledge that query but do not report it to their
+                without a payload. Members acknowledge `_serf_ping` but do not report it to their
                 application.
-            payload: The application's bytes.
+            payload: Application-defined data that is delivered with the query.
             now: The current time.
             nodes: Names of the members to query; None for all members. An empty collection also
                 selects all members, as in Serf, and causes a `FutureWarning`.
             tags: Regular expressions (RE2 syntax, unanchored) by tag name. A member is selected
                 only if each of these tags matches its expression.
             ack: Whether members should acknowledge the query.
-            relay_factor: The number of additional members, 0 to 255, that relay each response.
+            relay_factor: The number of other members, 0 to 255, through which each responder sends
+                extra copies of its response, in case the direct response is lost.
             timeout: Seconds for which members can respond. None selects the `default_query_timeout`
                 property.
             broadcast: Whether the query is gossiped. If false, it is sent directly to at most
@@ -554,7 +585,7 @@ class SerfEvents:
         return self._at(now, ask)
 
     def respond(self, query: QueryReceived | int, payload: bytes, now: float) -> None:
-        """Respond to a query, once.
+        """Respond to a received query; each query accepts only one response from this member.
 
         Args:
             query: The `QueryReceived` event, or its number `event.query`. If you pass the event,
@@ -616,7 +647,10 @@ class SerfEvents:
             self._stop()
 
     def force_leave(self, name: str, now: float, *, prune: bool = False) -> None:
-        """Declare that a failed member has left; `prune` also removes it from the member list."""
+        """Broadcast a leave intent for the failed member `name`, so that it is listed as left.
+
+        If `prune` is true, all members also remove `name` from their member lists.
+        """
         self._require_running()
         if check_name(name) == self._core.name:
             raise ValueError("a member cannot force itself to leave: call `leave`")
@@ -627,25 +661,34 @@ class SerfEvents:
         self._membership.declare_leave(name, prune=prune)
 
     def install_key(self, key: bytes, now: float, *, relay_factor: int = 0) -> int:
-        """Install a key on all members; return the operation's number.
+        """Add a gossip encryption key to all members' keyrings; return the operation's number.
 
-        Outputs: `KeysAnswered`, once.
+        Outputs: one `KeysAnswered` with the operation's number and the members' combined results.
         """
         check_key(key)
         return self._operate(KeyChange.INSTALL.value, key, relay_factor, now)
 
     def use_key(self, key: bytes, now: float, *, relay_factor: int = 0) -> int:
-        """Make an installed key the primary on all members; return the operation's number."""
+        """Make all members encrypt gossip with `key`, which must already be installed.
+
+        Return the number that identifies the operation's `KeysAnswered` output.
+        """
         check_key(key)
         return self._operate(KeyChange.USE.value, key, relay_factor, now)
 
     def remove_key(self, key: bytes, now: float, *, relay_factor: int = 0) -> int:
-        """Remove a non-primary key from all members; return the operation's number."""
+        """Remove `key`, which must not be the primary key, from all members' gossip keyrings.
+
+        Return the number that identifies the operation's `KeysAnswered` output.
+        """
         check_key(key)
         return self._operate(KeyChange.REMOVE.value, key, relay_factor, now)
 
     def list_keys(self, now: float, *, relay_factor: int = 0) -> int:
-        """Query all members for their keys; return the operation's number."""
+        """Query all members for the keys in their gossip keyrings.
+
+        Return the number that identifies the operation's `KeysAnswered` output.
+        """
         return self._operate(LIST_KEYS, b"", relay_factor, now)
 
     def _operate(self, name: str, key: bytes, relay_factor: int, now: float) -> int:
@@ -655,7 +698,7 @@ class SerfEvents:
         return self._at(now, lambda: self._manager.ask(name, key, relay_factor=relay_factor))
 
     def rotate_keys(self, rotation: bytes | Rotation, now: float) -> None:
-        """Replace all keys with one key, in stages that are each verified on every member.
+        """Replace all gossip encryption keys with one key, verifying each stage on every member.
 
         Outputs: `RotationAdvanced` for each stage, `RotationStopped` if a stage failed or a member
         is listed as failed.
@@ -682,7 +725,7 @@ class SerfEvents:
         assert not self._over or self.next_timeout() is None
 
     def dump(self) -> dict[str, Any]:
-        """Return the whole state as plain values, for a bug report. O(n)."""
+        """Return the state machine's state as JSON-compatible values, for a bug report. O(n)."""
         core = self._core
         return {
             "name": core.name,
@@ -715,7 +758,10 @@ class SerfEvents:
         return not self._over
 
     def _at(self, now: float, act: Callable[[], _T]) -> _T:
-        """Advance the clock to `now` and call `act`; undo the advance if the call is rejected."""
+        """Advance the clock to `now` and call `act`; return the result of `act`.
+
+        If `act` raises `SerfEventsError` or `ValueError`, restore the previous time.
+        """
         before = self._core.now
         self._advance(now)
         try:
@@ -754,9 +800,12 @@ class SerfEvents:
 
 
 def _after(ltime: int) -> int:
-    """Return the Lamport time after the recovered time `ltime`, or 0 if `ltime` is 0."""
+    """Return the lowest Lamport time to accept, given the time `ltime` in the snapshot.
+
+    The result is `ltime + 1`, or 0 if the snapshot recorded no time (`ltime` is 0).
+    """
     return ltime + 1 if ltime else 0
 
 
 def _answer_nothing(_: int, __: Query) -> None:
-    """Do nothing: a ping is only acknowledged."""
+    """Handle a `_serf_ping` query, which gets an acknowledgement but no response."""

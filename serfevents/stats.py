@@ -13,23 +13,27 @@ class Stats:
     """Counters since the state machine was created. Sizes are in bytes.
 
     Attributes:
-        messages_received: Payloads received. `bytes_received` counts their size.
-        messages_sent: Payloads sent, both broadcasts and replies. `bytes_sent` counts their size.
-        duplicates: Received payloads that were already known. Gossip delivers each payload many
-            times.
+        messages_received: The number of Serf messages received. `bytes_received` is their total
+            size.
+        messages_sent: The number of Serf messages sent, both broadcasts and direct replies.
+            `bytes_sent` is their total size.
+        duplicates: The number of received messages that this member had already processed.
+            Duplicates are normal, because gossip delivers each message many times.
         events: User events delivered. `event_names` counts them by name.
         queries: Queries received for the first time. `query_names` counts them by name.
         query_acks: Acknowledgements of this member's queries; `query_duplicate_acks` counts
-            duplicates.
+            repeated acknowledgements from the same member.
         query_responses: Responses to this member's queries; `query_duplicate_responses` counts
-            duplicates.
+            repeated responses from the same member.
         query_late: Responses that arrived after this member's query had finished.
         relayed: Other members' responses that this member relayed.
         member_join: Members that joined. `member_update`, `member_left`, `member_failed` and
-            `member_reap` count the other kinds of change.
+            `member_reap` count the members that were updated, left, failed, or were removed from
+            the member list, respectively.
         member_flap: Members that rejoined within `Config.flap_timeout` after failing.
         refutations: Leave intents about this member that this member refuted.
-        rejected: The number of rejected payloads, or parts of payloads, for each reason.
+        rejected: Maps each rejection reason to the number of received messages, or parts of
+            messages, that were rejected for that reason.
     """
 
     messages_received: int = 0
@@ -57,7 +61,7 @@ class Stats:
     rejected: dict[str, int] = Factory(dict)
 
     def reject(self, reason: str) -> None:
-        """Count one rejection."""
+        """Increment the counter in `rejected` for `reason`."""
         self.rejected[reason] = self.rejected.get(reason, 0) + 1
 
     def metrics(self) -> dict[str, int]:
@@ -82,7 +86,7 @@ class Stats:
 
 
 def count_name(names: dict[str, int], name: str, limit: int) -> None:
-    """Increment a name's counter; once there are `limit` names, new names are not counted."""
+    """Increment `names[name]`, unless `name` is new and `names` already has `limit` items."""
     count = names.get(name)
     if count is not None:
         names[name] = count + 1

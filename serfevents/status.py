@@ -10,7 +10,7 @@ from typing import Final
 
 
 class Status(IntEnum):
-    """The states of a member, with Serf's numbers."""
+    """A member's status in the cluster; the values are those of Serf's `MemberStatus`."""
 
     NONE = 0
     ALIVE = 1

@@ -1,8 +1,8 @@
 """Encoding and decoding of a member's tags in memberlist's metadata.
 
-This module implements two encodings. From protocol version 3 on, the metadata is a map of all tags.
-In earlier versions, the metadata is only the value of the `role` tag. The module is independent of
-members.
+This module implements two encodings. From Serf protocol version 3 on, the metadata is a map of all
+tags. In earlier versions, the metadata is only the value of the `role` tag. The module does not
+access the member table.
 
 Source: serf/serf.go encodeTags, decodeTags.
 """
@@ -22,19 +22,20 @@ from serfevents.wire.dialect import encode_map, encode_text
 #: Maximum size of the encoded tags in bytes: memberlist's MetaMaxSize.
 TAGS_SIZE_MAX: Final = 512
 
-#: The first byte of the map encoding. A role cannot begin with this byte, which is invalid in
-#: UTF-8.
+#: The first byte of metadata that contains a map of tags. This byte is invalid in UTF-8, so it
+#: cannot begin the older encoding, which is only the value of the `role` tag.
 MAGIC: Final = b"\xff"
 
-#: The lowest protocol version that has tags.
+#: The lowest Serf protocol version that supports tags other than `role`.
 TAGS_VERSION: Final = 3
 
 
 def encode_tags(tags: Mapping[str, str], protocol_version: int) -> bytes:
-    r"""Encode tags as metadata, sorted by name.
+    r"""Encode tags, sorted by name, as the metadata that memberlist announces for a member.
 
     Args:
-        tags: A mapping of strings to strings; before version 3 only `role` is encoded, as in Serf.
+        tags: The tag values by tag name. If `protocol_version` is below 3, only the `role` tag is
+            encoded, as in Serf.
         protocol_version: The Serf protocol version.
 
     Raises:
@@ -56,7 +57,9 @@ def encode_tags(tags: Mapping[str, str], protocol_version: int) -> bytes:
 
 @lru_cache(maxsize=16384)
 def decode_tags(meta: bytes) -> Mapping[str, str]:
-    r"""Decode `meta` into read-only tags; if it is corrupt, return the tags read so far.
+    r"""Decode a member's memberlist metadata into a read-only mapping of tags.
+
+    If `meta` is corrupt, return the tags that precede the corrupt part.
 
     >>> dict(decode_tags(b"web")), dict(decode_tags(b"\xff\x82\xa1a\xa1b\xa1c"))
     ({'role': 'web'}, {'a': 'b'})
@@ -80,7 +83,7 @@ def decode_tags(meta: bytes) -> Mapping[str, str]:
 
 
 def check_tags(tags: Mapping[str, str]) -> None:
-    """Reject `tags` unless it is a mapping of strings to strings."""
+    """Raise `TypeError` unless `tags` is a mapping of strings to strings."""
     if not isinstance(tags, Mapping):
         raise TypeError(f"tags must be a mapping of str to str, not {type(tags).__name__}")
     for name, value in tags.items():

@@ -1,7 +1,7 @@
-"""A heap of all deadlines of a state machine; the earliest is the result of `next_timeout`.
+"""A heap of a state machine's timers; `next_timeout` returns the earliest deadline in the heap.
 
-This module handles cancellation and the order of equal deadlines. Equal deadlines fire in the order
-in which they were armed, so that the same inputs give the same outputs.
+This module handles cancellation and the order of equal deadlines. Timers with equal deadlines fire
+in the order in which they were scheduled, so that the same inputs give the same outputs.
 """
 
 from __future__ import annotations
@@ -10,12 +10,17 @@ import heapq
 from collections.abc import Callable
 from typing import Any, TypeAlias
 
-#: An armed timer: the deadline, a counter, the callback (None once cancelled) and its argument.
+#: A scheduled timer: the deadline, a sequence number that orders equal deadlines, the callback
+#: (None once the timer has fired or was cancelled), and the callback's argument.
 Timer: TypeAlias = list[Any]
 
 
 class Timers:
-    """A set of deadlines, each with an action. Cancelling costs O(1), and arming O(log n)."""
+    """A priority queue of timers, each with a deadline and a callback.
+
+    Scheduling a timer costs O(log n). Cancelling only marks the timer, which is removed from the
+    heap later.
+    """
 
     __slots__ = ("_cancelled", "_count", "_heap")
 
@@ -30,9 +35,10 @@ class Timers:
         return len(self._heap) - self._cancelled
 
     def arm(self, at: float, action: Callable[[Any], None], argument: object = None) -> Timer:
-        """Schedule `action` and `argument` at time `at`; return a handle for `cancel`.
+        """Schedule the call `action(argument)` for time `at`; return a handle for `cancel`.
 
-        `pop_due` returns the action and its argument at or after time `at`.
+        This class does not make the call. At or after time `at`, `pop_due` returns the action and
+        its argument, and the caller of `pop_due` runs the action.
         """
         self._count += 1
         timer: Timer = [at, self._count, action, argument]
@@ -55,11 +61,14 @@ class Timers:
             self._cancelled = 0
 
     def next(self) -> float | None:
-        """Return the earliest deadline, or None."""
+        """Return the earliest deadline, or None if no timer is pending."""
         return self._heap[0][0] if self._heap else None
 
     def pop_due(self, now: float) -> tuple[Callable[[Any], None], Any] | None:
-        """Remove and return the earliest action whose deadline is `now` or before."""
+        """Remove the earliest timer that is due at `now`, and return its `(action, argument)`.
+
+        Return None if no timer is due.
+        """
         heap = self._heap
         if not heap or heap[0][0] > now:
             return None

@@ -1,7 +1,8 @@
 """User events: delivered once to every member, mostly in the order of their Lamport times.
 
-This module owns the event buffer, which is used to detect duplicates and to replay events to new
-members. The module also decides which events are too old to accept. It is independent of members.
+This module implements the event buffer, which is used to detect duplicates and to replay events to
+new members. The module also decides which events are too old to accept. The module does not access
+the member table.
 
 Source: serf/serf.go UserEvent, handleUserEvent.
 """
@@ -33,9 +34,10 @@ FULL: Final = "event-buffer-full"
 
 
 class _Slot:
-    """The events of one Lamport time, by name and payload.
+    """The buffered user events that have the same Lamport time, keyed by `(name, payload)`.
 
-    `replayed` has the keys of the events that have arrived only through a state exchange.
+    `replayed` contains the `(name, payload)` of each event that has arrived through a push/pull
+    state exchange, but not yet by gossip.
     """
 
     __slots__ = ("events", "ltime", "replayed")
@@ -69,7 +71,9 @@ class EventBuffer:
             yield from slot.events.values()
 
     def add(self, event: UserEvent, time: int) -> str:
-        """Record an event; return `NEW`, `DUPLICATE`, `TOO_OLD` or `FULL`.
+        """Try to buffer an event; return `NEW` if it was added, or else the reason why it was not.
+
+        The reasons are `DUPLICATE`, `TOO_OLD` and `FULL`.
 
         Args:
             event: The event.
@@ -100,21 +104,21 @@ class EventBuffer:
         return NEW
 
     def mark_replayed(self, event: UserEvent) -> None:
-        """Record that a buffered event arrived through a state exchange, and was not forwarded."""
+        """Mark a buffered event as received in a push/pull state exchange, and not gossiped yet."""
         self._slots[event.ltime % self._times].replayed.add((event.name, event.payload))
 
     def take_replayed(self, event: UserEvent) -> bool:
-        """Return whether a buffered event is marked as replayed, and remove the mark."""
+        """Return whether `mark_replayed` has marked a buffered event, and clear the mark."""
         replayed, key = self._slots[event.ltime % self._times].replayed, (event.name, event.payload)
         found = key in replayed
         replayed.discard(key)
         return found
 
     def _make_room(self, cost: int, ltime: int) -> bool:
-        """Evict the oldest events before `ltime`; return whether `cost` more bytes fit now.
+        """Evict events older than Lamport time `ltime`; return whether `cost` more bytes now fit.
 
-        Eviction continues until the free space is at least `cost` bytes and at least an eighth of
-        the buffer.
+        The oldest events are evicted first. Eviction stops once the free space is at least `cost`
+        bytes and at least an eighth of `size_max`, or when no event older than `ltime` remains.
         """
         goal = self.size_max - max(cost, self.size_max // 8)
         oldest = sorted((slot.ltime, index) for index, slot in self._slots.items())
@@ -165,8 +169,8 @@ class UserEvents:
         """Send a new event to all members, including this member; return its Lamport time.
 
         Raises:
-            PayloadTooLarge: Name and payload, or their encoding, exceed the limit.
-            QueueFull: Too many events wait to be sent.
+            PayloadTooLarge: The encoded event exceeds `config.user_event_size_limit` bytes.
+            QueueFull: Too many events are waiting in the gossip queue.
         """
         core = self._core
         limit = core.config.user_event_size_limit
@@ -186,7 +190,7 @@ class UserEvents:
         return event.ltime
 
     def receive(self, payload: bytes, source: Source) -> bool:
-        """Process an event of another member; return whether it was new.
+        """Process a gossiped user event; return whether the event was new and was accepted.
 
         Raises:
             DecodeError: `payload` is malformed.
@@ -217,10 +221,10 @@ class UserEvents:
         return False
 
     def replay(self, events: Iterable[UserEvent], source: Source) -> None:
-        """Merge the event buffer of another member, in the order of Lamport times.
+        """Deliver the unseen events from a peer's push/pull state, in Lamport time order.
 
-        Events that are too old are only counted, not reported, because a buffer may hold many such
-        events.
+        An event that is too old is counted in `stats.rejected`, but causes no rejection output,
+        because a peer's buffer may hold many old events.
         """
         core = self._core
         for event in in_ltime_order(events):
@@ -238,12 +242,12 @@ class UserEvents:
         self.buffer.ltime_min = max(self.buffer.ltime_min, ltime)
 
     def flush(self) -> None:
-        """Report the coalesced events."""
+        """Emit `UserEventReceived` for the events that were held back for coalescing."""
         for event in self._newest.flush():
             self._report(event)
 
     def stop(self) -> None:
-        """Report the coalesced events now."""
+        """End the current coalescing period early, and emit the events that were held back."""
         self._window.shut()
         self.flush()
 

@@ -1,4 +1,4 @@
-"""The runtime: the five state machines connected to sockets, clocks and files.
+"""Shoal's runtime, which connects the sans-I/O protocol packages to sockets, clocks and files.
 
     async with shoal.Member("web1", join=["db.internal"]) as member:
         await member.fire("deploy", b"v1.2")
@@ -34,7 +34,7 @@ The subpackages are listed from the top layer down. Each imports only the subpac
     parsing       durations, text files and configuration values
 
 The five sans-I/O packages (`memberlist`, `serfevents`, `vivaldi`, `raft`, `kvstore`) never import
-`shoal`. Names are loaded on first use, so that `import shoal` is fast.
+`shoal`. The public names of `shoal` are imported on first use, so that `import shoal` is fast.
 """
 
 from __future__ import annotations

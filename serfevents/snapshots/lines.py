@@ -1,12 +1,13 @@
 """Encoding and decoding of records as lines of Serf's snapshot file.
 
-This module owns the format of one line. reader.py applies the lines to recover the state, and
+This module defines the format of one line. reader.py applies the lines to recover the state, and
 snapshot.py decides when lines are written.
 
-Each line is a comment that starts with `#`, or one record: `alive: NAME ADDRESS`,
-`alive-by-name: NAME`, `not-alive: NAME`, `clock: N`, `event-clock: N`, `query-clock: N` or `leave`.
-Old Serf versions also wrote `coordinate: JSON`. A name may contain spaces, and the address begins
-after the last space. Names that are not UTF-8 are kept unchanged with `surrogateescape`.
+Each line is a comment that starts with `#`, or one record: `alive: NAME ADDRESS`, `alive-by-name:
+NAME`, `not-alive: NAME`, `clock: N`, `event-clock: N`, `query-clock: N` or `leave`. Old Serf
+versions also wrote `coordinate: JSON`. A name may contain spaces, and the address begins after the
+last space. Names are decoded with the `surrogateescape` error handler, which preserves bytes that
+are not valid UTF-8.
 
 Source: serf/snapshot.go replay and the functions that call tryAppend.
 """
@@ -31,7 +32,8 @@ from serfevents.records import (
     Record,
 )
 
-# Maximum size of a member's name in bytes, bounded by a datagram. Serf has no limit.
+# Maximum size of a member's name in bytes. Serf sets no limit, but a longer name cannot fit in a
+# UDP datagram.
 NAME_MAX: Final = 65_535
 
 # Maximum size of a line without its line break: a name, an address and the fixed text.
@@ -39,12 +41,12 @@ LINE_MAX: Final = NAME_MAX + 65
 
 
 def encode_record(record: Record) -> bytes:
-    r"""Return a record as a line, including the line break.
+    r"""Encode a record as one line of the snapshot file, including the line break.
 
     Raises:
-        ValueError: `record` cannot be encoded as a line. Its name or text must not exceed
-            `NAME_MAX` or contain a line break, which would be read back as another record. Its
-            Lamport time must fit in 64 bits, and its address must be an IP address and a port.
+        ValueError: `record` cannot be encoded as a line. A member name or coordinate JSON must not
+            exceed `NAME_MAX` bytes or contain a line break. A Lamport time must fit in 64 bits, and
+            an address must be an IP address and a port.
 
     >>> encode_record(Alive("n1", ("2001:db8::1", 7946)))
     b'alive: n1 [2001:db8::1]:7946\n'
@@ -75,10 +77,11 @@ def decode_line(line: bytes) -> Record | None:
     """Decode a line, given without its line break, into a record; return None for a comment.
 
     Raises:
-        DecodeError: The line is malformed: `too-long`, `address`, `number` or `unknown`.
+        DecodeError: The line is malformed. The error's `reason` is `too-long`, `address`, `number`
+            or `unknown`.
 
-    Deviation: an address that is not an IP and a port is rejected here. Serf reads such a line
-    without error, and fails only when it tries to join that address.
+    Deviation from Serf: this function rejects an address that is not an IP address and a port. Serf
+    reads such a line without error, and fails only when it tries to join that address.
     """
     if len(line) > LINE_MAX:
         raise DecodeError(
@@ -167,7 +170,7 @@ def _checked(ltime: int) -> int:
 
 
 def _format_address(address: Address) -> str:
-    """Return an endpoint in the form of Go's net.TCPAddr."""
+    """Format an address as `IP:PORT`, or `[IP]:PORT` for IPv6, as Go's `net.TCPAddr` does."""
     text = f"[{address[0]}]:{address[1]}" if ":" in address[0] else f"{address[0]}:{address[1]}"
     if _parse_address(text.encode()) is None:
         raise ValueError(
@@ -177,7 +180,7 @@ def _format_address(address: Address) -> str:
 
 
 def _parse_address(text: bytes) -> Address | None:
-    """Return the IP address and port of an endpoint; None if the string is not an endpoint."""
+    """Parse `IPv4:PORT` or `[IPv6]:PORT` into `(ip, port)`; return None if `text` is invalid."""
     host, _, digits = _decode_text(text).rpartition(":")
     if not (digits.isascii() and digits.isdigit() and len(digits) <= 5):
         return None

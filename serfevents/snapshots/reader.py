@@ -1,12 +1,12 @@
-"""Parse a snapshot file incrementally, tolerating any content.
+"""Parse a snapshot file incrementally, skipping malformed lines.
 
 The reader applies the lines in order to recover the state, and reports the lines that it skips. It
 does no file I/O: the caller passes in bytes as it reads them. The reader never raises for malformed
 content, and `LINE_MAX` and `MEMBERS_MAX` bound its memory use.
 
-A file that was torn by a crash is valid up to its last line break, and the rest is ignored.
+If a crash left an incomplete last line, the reader ignores everything after the last line break.
 Truncate the file at `Restored.end` before appending. A damaged line in the middle is skipped, as in
-Serf. All damaged lines are counted, and the first few are reported individually.
+Serf. All damaged lines are counted, and the first `DAMAGES_MAX` are reported individually.
 
 Source: serf/snapshot.go replay.
 """
@@ -36,14 +36,15 @@ from serfevents.snapshots.lines import LINE_MAX, decode_line
 # members are skipped and reported.
 MEMBERS_MAX: Final = 100_000
 
-# Maximum number of damaged lines reported individually, and the bytes shown of each.
+# Maximum number of damaged lines reported individually, and the maximum number of bytes quoted from
+# each line.
 DAMAGES_MAX: Final = 32
 EXCERPT_MAX: Final = 64
 
 
 @frozen
 class Damage:
-    """A line that was skipped.
+    """A line of the snapshot file that the reader skipped, and the reason.
 
     Attributes:
         line: The line number, starting at 1.
@@ -64,10 +65,11 @@ class Restored:
     """The content of a snapshot file.
 
     Attributes:
-        recovered: The state that a state machine starts from.
-        left: Whether this member left gracefully and no alive record follows the leave.
+        recovered: The alive members and Lamport clocks to pass to `SerfEvents(recovered=)`.
+        left: Whether the file has a `leave` line (a graceful leave) with no `alive` line after it.
         lines: The number of complete lines.
-        end: The offset after the last complete line; truncate the file there.
+        end: The byte offset after the last complete line. Truncate the file to this size before
+            appending.
         size: The number of bytes read.
         damages: The first `DAMAGES_MAX` skipped lines, in their order.
         damage_count: The total number of skipped lines.
@@ -83,11 +85,11 @@ class Restored:
 
 
 class SnapshotReader:
-    r"""Reads one file: feed it with `receive`, and call `restored` at the end.
+    r"""Parses one snapshot file: pass the file's bytes to `receive`, then call `restored`.
 
     Args:
-        rejoin_after_leave: If True, members and clocks are kept after a `leave` line. If False, a
-            `leave` line discards all earlier records.
+        rejoin_after_leave: If True, the members and Lamport clocks recorded before a `leave` line
+            are kept. If False, a `leave` line discards all earlier records.
 
     >>> reader = SnapshotReader()
     >>> reader.receive(b"alive: n1 127.0.0.1:79")
@@ -112,7 +114,10 @@ class SnapshotReader:
         self._held_size = 0
 
     def restored(self) -> Restored:
-        """Return the content read so far, as if the file ended here. Pure. O(members)."""
+        """Return the content read so far, as if the file ended at this point.
+
+        The call has no side effects and costs O(members).
+        """
         damages, count = tuple(self._damages), self._damage_count
         if self._held_size:
             damages = (*damages, self._damage("torn", bytes(self._held)))[:DAMAGES_MAX]
@@ -129,7 +134,7 @@ class SnapshotReader:
         )
 
     def receive(self, data: bytes) -> None:
-        """Read the next bytes of the file. O(length)."""
+        """Parse `data`, the next chunk of the file, which may end in the middle of a line."""
         start = 0
         while (end := data.find(b"\n", start)) >= 0:
             self._hold(data, start, end)
@@ -138,13 +143,13 @@ class SnapshotReader:
         self._hold(data, start, len(data))
 
     def _hold(self, data: bytes, start: int, end: int) -> None:
-        """Buffer part of a line, unless the line is already too long."""
+        """Append `data[start:end]` to the buffered line, keeping at most `LINE_MAX + 1` bytes."""
         room = LINE_MAX + 1 - len(self._held)
         self._held += data[start : min(end, start + room)]
         self._held_size += end - start
 
     def _end_line(self) -> None:
-        """Apply the complete line to the recovered state, or skip it."""
+        """Apply the buffered line to the recovered state, or record the line as damaged."""
         line = bytes(self._held)
         try:
             record = decode_line(line)

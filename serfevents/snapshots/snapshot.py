@@ -1,22 +1,23 @@
 """The snapshot file for crash recovery: the lines to append, and when to compact the file.
 
-`Snapshot` tracks the state that the file's records describe, and the file's size limit. It opens no
-files: it returns the bytes to append and the bytes to replace the file with, and the driver writes
-them.
+`Snapshot` tracks the alive members and Lamport clocks that the file records, and the file size at
+which compaction is due. It opens no files: it returns the bytes to append and the bytes to replace
+the file with, and the driver writes them.
 
 A driver must follow these steps, which differ from Serf's only in how the file is replaced:
 
 1. At startup, use `SnapshotReader` to read the snapshot file and any replacement file that an
    interrupted compaction left behind. Call `starting_steps` and perform the returned steps. Create
-   the `Snapshot` and the state machine from the returned content.
+   the `Snapshot` and the state machine from the `Restored` object that `starting_steps` returns.
 2. For each `Remember(record)` that the state machine emits, append `Snapshot.append(record)` to the
    file. Buffer lines for `FLUSH_INTERVAL` seconds before they are written. After a `Leave`, and at
    shutdown, write immediately and sync the file.
 3. When `Snapshot.is_large` is true, write the buffered lines. Then perform the `replacing_steps`
    for `Snapshot.compacted()` in order, without appending a line in between. When all steps are
    done, call `Snapshot.replaced()` and append to the new file from then on.
-4. If a step fails, continue appending to the file that is currently at the snapshot's path, and try
-   again after `RETRY_INTERVAL` seconds; `is_large` stays true until then.
+4. If one of the `replacing_steps` fails, continue appending to the file that is currently at the
+   snapshot's path, and try again after `RETRY_INTERVAL` seconds; `is_large` stays true until the
+   file has been replaced.
 5. If an append fails, call `Snapshot.append_failed()`. The file is now missing records and may end
    in a partial line, so append nothing while `is_incomplete` is true. Steps 3 and 4 then repair the
    file by rewriting it.
@@ -54,13 +55,14 @@ RETRY_INTERVAL: Final = 30.0
 
 
 class Snapshot:
-    r"""The state of one member's snapshot file, including all appended lines.
+    r"""Tracks the content and size of one member's snapshot file, and encodes the lines to write.
 
     Args:
         restored: The file's content. The caller must already have truncated the file to
             `restored.end`.
-        size_min: The size in bytes below which the file is never compacted; >= 0.
-        rejoin_after_leave: Whether members stay listed after a graceful leave.
+        size_min: The size in bytes below which the file is never compacted; must not be negative.
+        rejoin_after_leave: Whether the file keeps its list of alive members after this member
+            leaves gracefully, so that this member rejoins them after a restart.
 
     >>> snapshot = Snapshot()
     >>> snapshot.append(Alive("n1", ("127.0.0.1", 7946)))
@@ -106,9 +108,9 @@ class Snapshot:
     def size_max(self) -> int:
         """The file size in bytes above which the file should be compacted.
 
-        Source: serf/snapshot.go snapshotMaxSize. Deviation: the limit is at least twice the
-        compacted size. Otherwise, if member names were hundreds of bytes long, every appended line
-        would trigger a compaction.
+        Source: serf/snapshot.go snapshotMaxSize. Unlike in Serf, the limit is at least twice the
+        file's size after the last compaction. Otherwise, if member names were hundreds of bytes
+        long, every appended line would trigger a compaction.
         """
         estimate = len(self._alive) * BYTES_PER_MEMBER
         return max(self._size_min, GROWTH * estimate, GROWTH * self._compacted_size)
@@ -125,7 +127,7 @@ class Snapshot:
 
     @property
     def unwritable(self) -> int:
-        """The number of member records that were omitted because they cannot be encoded.
+        """The number of `Alive` and `NotAlive` records that `append` skipped as unencodable.
 
         For example, a name may contain a line break, or an address may not be an IP address.
         """
@@ -134,10 +136,10 @@ class Snapshot:
     def append(self, record: Record) -> bytes:
         """Return the line to append to the file for `record`, or `b""` if no line is needed.
 
-        As in Serf, only the membership clock is recorded after a `Leave`, so that a restarted
-        member does not rejoin. A member record that cannot be encoded as a line is omitted, and
-        counted in `unwritable`. Such a record raises no exception, because its data came from a
-        peer.
+        As in Serf, only `Clock` records are written after a `Leave`, so that a restarted member
+        does not rejoin. An `Alive` or `NotAlive` record that cannot be encoded as a line is
+        omitted, and counted in `unwritable`. No exception is raised in that case, because the name
+        and address came from a peer.
 
         Raises:
             ValueError: A Lamport time exceeds 64 bits.
@@ -156,14 +158,15 @@ class Snapshot:
         return line
 
     def resume(self) -> None:
-        """Resume recording members after a `Leave`, for a rejoin without a restart."""
+        """Make `append` accept all records again after a `Leave`, to rejoin without a restart."""
         self._is_leaving = False
 
     def compacted(self) -> bytes:
         """Return the contents of the shortest file that restores the same state. O(members).
 
-        The call changes no state. Deviation: Serf's compaction drops the leave record. Here a
-        `leave` line precedes the clocks, which preserves both the leave and the clocks.
+        The call has no side effects. Serf's compaction drops the `leave` line, but this method
+        keeps it. The `leave` line is written before the clock lines, because a reader may reset the
+        clocks when it reads `leave`.
         """
         records: list[Record] = [Alive(name, address) for name, address in self._alive.items()]
         if self._is_leaving:
@@ -188,7 +191,10 @@ class Snapshot:
         self._size = self._compacted_size = len(self.compacted())
 
     def _is_news(self, record: Record) -> bool:
-        """Return whether a record should be written and is not in the file yet."""
+        """Return whether `record` must be written because it changes what the file records.
+
+        After a `Leave`, only `Clock` records are written. `Coordinate` records never are.
+        """
         if self._is_leaving and not isinstance(record, Clock):
             return False
         match record:

@@ -1,17 +1,18 @@
 """The file operations with which a driver opens and replaces a snapshot file.
 
 The order of the steps ensures that a crash never loses both the file and its replacement. This
-module performs no I/O. A driver carries out the steps, and the tests do so on a simulated disk that
-can crash after any step and loses unsynced data.
+module performs no I/O. A driver carries out the steps, and the tests run the steps on a simulated
+disk that can crash after any step and lose unsynced data.
 
-The replacement is written next to the file and synced. It is then renamed atomically to the file's
-name, and the directory is synced. At every moment, the path refers to the old file or to the
-complete new file.
+The replacement (the compacted file) is written to the same directory as the snapshot file, and
+synced. The replacement is then renamed atomically over the snapshot file, and the directory is
+synced. At every moment, the path refers to the old file or to the complete new file.
 
-Deviation: Serf deletes the file before it renames the replacement, to support Windows. Shoal does
-not delete the file first, because `os.replace` is a single step on Windows too. A crash between
-Serf's two steps leaves only the replacement, and Serf's next start creates an empty snapshot file
-next to it. `starting_steps` chooses the replacement whether the snapshot file is missing or empty.
+Deviation from Serf: to support Windows, Serf deletes the snapshot file before it renames the
+replacement. Shoal does not delete the file first, because `os.replace` is a single step on Windows
+too. A crash between Serf's two steps leaves only the replacement, and Serf's next start creates an
+empty snapshot file next to it. `starting_steps` chooses the replacement whether the snapshot file
+is missing or empty.
 
 Source: serf/snapshot.go compact.
 """
@@ -30,7 +31,7 @@ REPLACEMENT_SUFFIX: Final = ".compact"
 
 @frozen
 class WriteFile:
-    """Write a file with this content, replacing any file of that name, and close it."""
+    """Create or overwrite the file at `path`, write `content` to it, and close it."""
 
     path: str
     content: bytes
@@ -53,7 +54,7 @@ class SyncFile:
 
 @frozen
 class RenameFile:
-    """Rename a file atomically, replacing any file of the new name (`os.replace`)."""
+    """Rename `path` to `target` atomically, replacing `target` if it exists (`os.replace`)."""
 
     path: str
     target: str
@@ -68,7 +69,7 @@ class RemoveFile:
 
 @frozen
 class SyncFolder:
-    """Make the entries of a file's directory durable (`os.fsync` of the directory).
+    """Sync the directory that contains the file `path`, to make renames and removals durable.
 
     Skip this step if directories cannot be synced, as on Windows.
     """
@@ -80,7 +81,7 @@ Step: TypeAlias = WriteFile | TruncateFile | SyncFile | RenameFile | RemoveFile 
 
 
 def replacing_steps(path: str, content: bytes) -> tuple[Step, ...]:
-    """Return the steps that replace the file with a compacted file.
+    """Return the file operations that atomically replace the snapshot file with `content`.
 
     Args:
         path: The path of the snapshot file.
@@ -100,12 +101,13 @@ def starting_steps(
 ) -> tuple[Restored, tuple[Step, ...]]:
     """Choose between the snapshot file and its replacement at startup, and plan the cleanup.
 
-    The replacement is chosen only if the snapshot file is missing or has no complete line. A crash
-    of Serf can leave the file in that state, but a crash during `replacing_steps` cannot.
+    The replacement is the temporary file that an interrupted compaction left behind. It is chosen
+    only if the snapshot file is missing or has no complete line. A crash of Serf can leave the file
+    in that state, but a crash during `replacing_steps` cannot.
 
     Args:
         path: The path of the snapshot file.
-        current: The file's content; None if there is no file.
+        current: The parsed content of the snapshot file; None if the file does not exist.
         replacement: The content of the file at `path` + `REPLACEMENT_SUFFIX`, if there is one.
 
     Returns:

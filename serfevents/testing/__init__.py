@@ -1,9 +1,9 @@
-"""A simulated cluster in virtual time: seeded fault injection, and invariants at every step.
+"""A simulated cluster in virtual time: seeded fault injection, and invariant checks at each step.
 
-`Cluster` replaces the membership layer: it simulates gossip, direct messages and push/pulls, and
-the test chooses the membership events. The same seed produces the same run. To test with the real
-membership layer, wrap a `SerfEvents` and a `Memberlist` in one state machine, and run that state
-machine in `memberlist.testing`.
+`Cluster` replaces the membership layer (memberlist). `Cluster` simulates gossip, direct messages
+and push/pull state exchanges, and the test decides when a member is reported as failed. The same
+seed produces the same run. To test with the real membership layer, wrap a `SerfEvents` and a
+`Memberlist` in one state machine, and run that state machine in `memberlist.testing`.
 
     start(3) / add("n4") / join("n4", "n1", replay=True)      start and join members
     fire("n1", "deploy", b"v1") / ask("n2", "load", b"")      checked events and queries

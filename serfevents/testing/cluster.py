@@ -1,8 +1,8 @@
-"""The simulated transport: gossip, direct messages, push/pulls and test-controlled membership.
+"""A simulated Serf cluster, in which a simplified membership layer replaces memberlist.
 
-This module simulates everything between the members: names and addresses, payload delivery,
-membership reports, and the files that survive a crash. Only the simulator uses it. Link faults are
-in network.py, and the invariants are in invariants.py.
+This module simulates everything between the members: names and addresses, message delivery, reports
+of joins, failures and leaves, and the files that survive a crash. Production code does not use this
+module. Link faults are in network.py, and the invariants are in invariants.py.
 """
 
 from __future__ import annotations
@@ -51,20 +51,22 @@ class Cluster(Network):
     """A cluster of `SerfEvents` members (`n1`, `n2`, ...) that runs in virtual time.
 
     A simulated membership layer replaces memberlist. In each `gossip_interval`, every member sends
-    a packet to `gossip_nodes` random members. Each payload is sent `retransmit_mult` x ceil(log10(n
-    + 1)) times. The layer also delivers direct messages, and runs a push/pull between each member
-    and a random peer in each `push_pull_interval`. Links may lose, duplicate and delay packets, but
-    those faults do not affect push/pulls, which fail only if a link is cut or a member is paused or
-    stopped. The layer reports joins, leaves and tag changes automatically. Use `notify` to report a
-    failure.
+    a packet to `gossip_nodes` random members. Each payload is sent `retransmit_mult * ceil(log10(n
+    + 1))` times, where n is the number of members that the sender considers alive. The layer also
+    delivers direct messages, and runs a push/pull between each member and a random peer in each
+    `push_pull_interval`. Links may lose, duplicate and delay packets, but those faults do not
+    affect push/pulls, which fail only if a link is cut or a member is paused or stopped. The layer
+    reports joins, leaves and tag changes automatically. Use `notify` to report a failure.
 
     Attributes:
         config: The configuration of every member.
         trace: Each event that a member emitted, as `(time, member, event)`.
         messages: The number of packets sent, including lost packets.
         fired: Each user event sent with `fire`, as `(time, member, (ltime, name, payload))`.
-        files: The snapshot of each member, which survives a crash.
-        keyrings: The keys of each member, the primary first; they survive a crash too.
+        files: The content of each member's snapshot file, by member name. The files survive a
+            crash.
+        keyrings: Each member's gossip encryption keys, primary key first, by member name. The
+            keyrings survive a crash.
         invariants: The invariant checker; None if checks are disabled.
         on_event: Called with a member's name and each event of that member, after the event was
             recorded. The callback may call the cluster's methods.
@@ -89,17 +91,19 @@ class Cluster(Network):
         """Prepare an empty cluster.
 
         Args:
-            make: Creates one member's state machine.
+            make: The factory that creates a member's state machine from a `Birth`.
             seed: The seed for all random choices.
             config: The configuration of every member. None selects the defaults, with snapshots
                 enabled.
             latency: Minimum and maximum time in seconds that a packet takes.
-            news: Minimum and maximum delay in seconds of a membership report to each member.
-            gossip_nodes: The number of members that receive gossip in one round.
-            retransmit_mult: The multiplier for the number of times that each payload is sent; see
-                `Cluster`.
+            news: The minimum and maximum delay, in seconds, before a member is notified that
+                another member joined, was updated, failed or left.
+            gossip_nodes: The number of random peers to which each member gossips in one round.
+            retransmit_mult: Each broadcast is sent `retransmit_mult * ceil(log10(n + 1))` times in
+                a cluster of n members.
             push_pull_interval: Seconds between two push/pulls of a member; 0 disables push/pulls.
-            keys: The keys of all members, the primary first; empty turns encryption off.
+            keys: The gossip encryption keys with which every member starts, primary key first. An
+                empty sequence disables encryption.
             buffer: Maximum number of packets buffered for a paused member; further packets are
                 lost.
             check: Whether to check invariants at every step.
@@ -155,7 +159,7 @@ class Cluster(Network):
         return self._addresses[name]
 
     def events(self, kind: type, *, at: str | None = None) -> list[Any]:
-        """Return the events of one kind in the trace, for one member or for all members."""
+        """Return the events of class `kind` that member `at` emitted; None means any member."""
         check_kind(kind)
         self.expect(*() if at is None else (at,))
         return [
@@ -163,11 +167,11 @@ class Cluster(Network):
         ]
 
     def beliefs(self, name: str) -> dict[str, str]:
-        """Return one member's view of all members' statuses, as lower-case `Status` names."""
+        """Return the status that member `name` lists for each known member, such as "alive"."""
         return {each.name: each.status.name.lower() for each in self.machine(name).members}
 
     def disagreement(self, among: Iterable[str] | None = None) -> str:
-        """Describe the first status that is wrong or disputed; return "" if there is none.
+        """Describe the first error in the members' views of each other; return "" if none exists.
 
         Every running member that has not left must be listed as alive. No other member may be
         listed as alive or leaving. All members that know a departed member must agree on whether it
@@ -189,21 +193,22 @@ class Cluster(Network):
         return ""
 
     def converged(self, among: Iterable[str] | None = None) -> bool:
-        """Return whether all members have the correct status for all members."""
+        """Return whether every member's view of every member's status is correct."""
         return not self.disagreement(among)
 
     def check_convergence(self, among: Iterable[str] | None = None) -> None:
-        """Raise `InvariantBroken` unless all members have the correct status for all members."""
+        """Raise `InvariantBroken` if any member lists a wrong status for any member."""
         if difference := self.disagreement(among):
             raise InvariantBroken("convergence", f"at {self.now:.3f}: {difference}")
 
     def missing(self) -> str:
-        """Describe the first event that a live member did not receive; return "" if there is none.
+        """Describe the first user event that a live member missed; return "" if there is none.
 
         A member is live for an event if it has been running and in the cluster ever since the event
         was fired. An event that no live member received is ignored, because it may have been lost
-        in a crash. A member also need not receive an event that is older than its snapshot. A
-        member that joined with `replay=False` need not receive the events from before that join.
+        in a crash. A member also need not receive an event whose Lamport time is at or below the
+        event clock that the member recovered from its snapshot. A member that joined with
+        `replay=False` need not receive the events from before that join.
         """
         assert self.invariants is not None, "deliveries are recorded only with check=True"
         for time, origin, event in self.fired:
@@ -218,16 +223,19 @@ class Cluster(Network):
         return ""
 
     def delivered(self) -> bool:
-        """Return whether every live member received every event; see `missing`."""
+        """Return whether each fired user event reached all members that should receive it.
+
+        `missing` defines which members should receive an event.
+        """
         return not self.missing()
 
     def check_delivery(self) -> None:
-        """Raise `InvariantBroken` unless every live member received every event."""
+        """Raise `InvariantBroken` if a member missed a user event that it should have received."""
         if missing := self.missing():
             raise InvariantBroken("delivery", f"at {self.now:.3f}: {missing}")
 
     def digest(self) -> str:
-        """Return a hash of the whole run."""
+        """Return a SHA-256 hash of the run's events, snapshot files and packet count."""
         digest = hashlib.sha256()
         for time, name, event in self.trace:
             digest.update(f"{time!r} {name} {event!r}\n".encode())
@@ -265,10 +273,11 @@ class Cluster(Network):
 
         Args:
             name: The member's name.
-            address: The member's address. None reuses the previous address, or assigns a new
-                address.
+            address: The member's address. None reuses the address of the member's previous run, or
+                assigns a new address if the member has never run.
             tags: The member's tags. None reuses the previous tags.
-            recovered: The state recovered from the member's snapshot.
+            recovered: The state recovered from the member's snapshot. None starts the member with
+                an empty snapshot file.
         """
         if address is None:
             number = len(self._addresses) + 1
@@ -309,7 +318,7 @@ class Cluster(Network):
         return name
 
     def join(self, name: str, *seeds: str, replay: bool = False) -> int:
-        """Join a member to the named seeds, and report the join to the members known to the seeds.
+        """Make member `name` join the cluster through `seeds`, and notify the seeds' peers.
 
         Args:
             name: The member that joins; nothing happens if it is paused.
@@ -328,7 +337,9 @@ class Cluster(Network):
         return contacted
 
     def notify(self, report: Report, subject: str, observers: Iterable[str] | None = None) -> None:
-        """Inject a membership report about a member; each observer receives it after a delay.
+        """Report to `observers` that `subject` joined, was updated, failed or left.
+
+        Each observer receives the report after a random delay within the range `self.news`.
 
         Args:
             report: The kind of report.
@@ -364,7 +375,7 @@ class Cluster(Network):
                 self._report(observer, self._reports, report, subject, ())
 
     def exchange(self, name: str, other: str, *, join: bool = False) -> bool:
-        """Let two members exchange their states; return whether they could connect."""
+        """Run a push/pull state exchange between two members; return whether they could connect."""
         self.expect(name, other)
         if not self._connects(name, other):
             return False
@@ -380,7 +391,10 @@ class Cluster(Network):
         self._host(name).deaf = self._deaf[name]
 
     def fire(self, name: str, event: str, payload: bytes, *, coalesce: bool = True) -> int:
-        """Fire an event and return its Lamport time; `check_delivery` will check its delivery."""
+        """Send a user event from member `name`, and return the event's Lamport time.
+
+        The event is recorded in `fired`, so that `check_delivery` can verify its delivery.
+        """
         before = self._event_time(name)
         ltime: int = self.call(name, "fire", event, payload, coalesce=coalesce)
         self.fired.append((self.now, name, (ltime, event, payload)))
@@ -414,7 +428,9 @@ class Cluster(Network):
         return self.give(name, "command", (method, args, options))
 
     def crash(self, name: str, *, torn: int = 0) -> None:
-        """Kill a member's process, losing its state and the last `torn` bytes of its snapshot.
+        """Kill a member's process, and cut the last `torn` bytes off its snapshot file.
+
+        The member loses all in-memory state.
 
         The membership layer does not report the crash; call `notify` to report it.
         """
@@ -455,7 +471,11 @@ class Cluster(Network):
     # --- outputs
 
     def route(self, name: str, output: Any) -> None:
-        """Execute an effect, or record an event and pass it to `on_event`."""
+        """Handle one output of member `name`.
+
+        If the output requests I/O, simulate the I/O. Otherwise the output is an event: record it in
+        `trace` and pass it to `on_event`.
+        """
         if self.invariants is not None:
             self.invariants.saw(name, output)
         match output:
@@ -578,13 +598,13 @@ class Cluster(Network):
         return True
 
     def _introduce(self, observer: str, subject: str) -> None:
-        """Report immediately to a member that another member is alive."""
+        """Report to `observer`, without a delay, that `subject` is alive."""
         self._reports += 1
         facts = self._host(subject).facts()
         self._report(observer, self._reports, Report.JOINED, subject, facts)
 
     def _rejoin(self, name: str, life: int, addresses: tuple[Address, ...]) -> None:
-        """Try each address in order until a member is reached."""
+        """Make member `name` try to join through each of `addresses`, until one join succeeds."""
         if self._living(name, life) is None:
             return
         for address in addresses:
@@ -627,7 +647,10 @@ class Cluster(Network):
         return int(self.machine(name).statistics()["event_time"])
 
     def _living(self, name: str, life: int) -> Host | None:
-        """Return a member's `Host`, or None if the process with the number `life` has crashed."""
+        """Return the `Host` of member `name`, or None if the run numbered `life` has ended.
+
+        Each start or restart of a member gets a new `life` number.
+        """
         host: Host | None = self.machines.get(name)
         return host if host is not None and host.life == life else None
 

@@ -1,7 +1,8 @@
 """One member's gossip queue, which sends in the same order as a real Serf agent.
 
-This module owns the send order, the replacement of broadcasts by key, and the retransmit limit. It
-is independent of time and links. Only the simulator uses this module.
+This module implements the send order and the retransmit limit. A new broadcast replaces a queued
+broadcast that has the same `Broadcast.key`. The queue does not depend on time or on network links.
+Only the simulator uses this module.
 
 Source: serf/delegate.go GetBroadcasts, memberlist/queue.go.
 """
@@ -14,18 +15,22 @@ from serfevents.outputs import Broadcast
 
 
 class GossipQueue:
-    """A queue that sends intents first, then queries, then events.
+    """A broadcast queue that sends join and leave intents first, then queries, then user events.
 
     Within a kind, the broadcasts with the fewest transmissions are sent first, and among those the
     newest broadcast is sent first.
 
-    Real peers also send the newest first, so gossip is reordered even without faults.
+    Real Serf agents also send the newest broadcast first, so broadcasts can arrive out of order
+    even without network faults.
     """
 
     __slots__ = ("_entries", "_keys", "_mult")
 
     def __init__(self, mult: int) -> None:
-        """Create an empty queue; each broadcast is sent `mult` x ceil(log10(n + 1)) times."""
+        """Create an empty queue.
+
+        In a cluster of n members, each broadcast is sent `mult * ceil(log10(n + 1))` times.
+        """
         self._mult = mult
         self._entries: dict[int, tuple[Broadcast, int]] = {}  # By number, with transmit counts.
         self._keys: dict[str, int] = {}
@@ -34,7 +39,10 @@ class GossipQueue:
         return len(self._entries)
 
     def add(self, broadcast: Broadcast) -> int:
-        """Add a broadcast; return the number of the broadcast that it supersedes, or 0."""
+        """Add a broadcast; return the number of the queued broadcast that it replaces, or 0.
+
+        A broadcast replaces the queued broadcast that has the same `key`, unless `key` is None.
+        """
         superseded = 0
         if broadcast.key is not None:
             superseded = self._keys.get(broadcast.key, 0)
@@ -44,7 +52,9 @@ class GossipQueue:
         return superseded
 
     def take(self, members: int, room: int) -> tuple[tuple[bytes, ...], list[int]]:
-        """Return the payloads for one packet, and the numbers of the broadcasts that finished.
+        """Return the payloads for one packet, and the numbers of the finished broadcasts.
+
+        A broadcast is finished, and removed from the queue, when it reaches the retransmit limit.
 
         Args:
             members: The number of members, including this member.

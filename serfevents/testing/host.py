@@ -1,8 +1,8 @@
-"""One run of one member: its state machine, and the state of its simulated driver.
+"""The simulated process of one member, which wraps the member's state machine.
 
 A `Host` simulates the process between the network and the state machine. It holds the member's
 gossip queue, the members that it considers alive, and the message types that it drops. `Network`
-treats the `Host` as the state machine.
+calls the `Host`, which forwards the calls to the state machine.
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ class Birth:
         rng: The member's own random generator.
         now: The current time.
         tags: The member's tags.
-        keys: Returns the member's keyring; None without encryption.
+        keys: A function that returns the member's gossip encryption keys; None if encryption is
+            disabled.
         recovered: The state recovered from the member's snapshot.
     """
 
@@ -66,11 +67,13 @@ class Host:
         life: A unique number for this run of the member; a restart gets a new number.
         address: The member's address.
         queue: The broadcasts that the member gossips.
-        phase: The time of the member's first gossip round, in seconds.
+        phase: The virtual time of gossip round 0, in seconds. Later rounds follow at multiples of
+            the gossip interval.
         round: The number of the latest gossip round that was scheduled.
         ticking: Whether the next gossip round is scheduled.
-        alive: The other members that the membership layer considers alive.
-        deaf: The message types that the member drops.
+        alive: The names of the other members that this member's simulated memberlist considers
+            alive.
+        deaf: The `MessageType` values of the incoming messages that the member drops.
     """
 
     __slots__ = (
@@ -127,7 +130,11 @@ class Host:
             self.machine.merge(state, now, join=join, source=source)
 
     def report(self, method: str, name: str, facts: tuple[Any, ...], now: float) -> None:
-        """Record a membership report and pass it to the state machine, if it is still running."""
+        """Report a membership change of member `name` to the state machine, and update `alive`.
+
+        `method` is the input method to call, such as `member_failed`. The report is ignored if the
+        state machine has stopped.
+        """
         if self.machine.is_over:
             return
         if method in ("member_failed", "member_left"):
@@ -150,6 +157,6 @@ class Host:
         return rng.sample(self._peers, min(count, len(self._peers)))
 
     def facts(self) -> tuple[Any, ...]:
-        """Return the address, metadata and versions that the membership layer announces."""
+        """Return this member's address, encoded tags and protocol versions, as peers see them."""
         own = self.machine.own
         return own.address, self.machine.meta, own.versions

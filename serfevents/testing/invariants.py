@@ -1,8 +1,8 @@
 """The safety invariants of a simulated cluster, which must hold under any network fault.
 
 This module checks one run incrementally, at a cost per step of O(outputs). Only the simulator uses
-this module. It is independent of links and faults (cluster.py), so that the checks apply to a
-recorded run of real processes too.
+this module. The checks do not depend on the simulated links and faults, so they can also be applied
+to a recorded run of real processes.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ from serfevents.records import Recovered
 from serfevents.wire.codec import decode_join, decode_leave
 from serfevents.wire.messages import MessageType
 
-#: One input may produce at most this many outputs, plus an allowance per member and buffered event.
+#: The base limit on the number of outputs for one input. `Invariants` adds `events_max`, and four
+#: outputs per known member.
 OUTPUTS_MAX: Final = 200
 
 #: For each kind of member change, the changes that may precede it when changes are not coalesced.
@@ -36,7 +37,7 @@ _FOLLOWS: Final[dict[Change, frozenset[Change | None]]] = {
     Change.REAP: frozenset(Change) - {Change.REAP},
 }
 
-#: The clocks of a member, under Serf's names.
+#: The keys of a member's three Lamport clocks in the result of `statistics()`.
 _CLOCKS: Final = ("member_time", "event_time", "query_time")
 
 
@@ -72,7 +73,9 @@ class _Life:
 
 
 class Invariants:
-    """The checks of one run. Call `saw` with every output, and `stepped` after every input.
+    """The invariant checker for one simulation run.
+
+    Call `saw` with every output of a member, and `stepped` after every input.
 
     | rule | meaning |
     |---|---|
@@ -103,11 +106,11 @@ class Invariants:
         self._steps = 0
 
     def born(self, name: str, recovered: Recovered) -> None:
-        """Start tracking a member that starts from its snapshot."""
+        """Reset the history of member `name`, which is starting with the state `recovered`."""
         self._lives[name] = _Life(recovered)
 
     def fired(self, name: str, ltime: int, before: int) -> None:
-        """Check the Lamport time of an event.
+        """Check that a newly fired user event's Lamport time is not below the sender's clock.
 
         Args:
             name: The member that fired the event.
@@ -124,7 +127,7 @@ class Invariants:
             )
 
     def asked(self, name: str, query: int, deadline: float) -> None:
-        """Record a query, which must finish by its deadline."""
+        """Record that member `name` sent the query numbered `query`, to finish by `deadline`."""
         life = self._lives[name]
         if query not in life.finished:
             life.deadlines[query] = deadline
@@ -134,7 +137,7 @@ class Invariants:
         return event in self._lives[name].events
 
     def saw(self, name: str, output: Any) -> None:
-        """Check one output of a member.
+        """Check one output of member `name` against the invariants, and record the output.
 
         Raises:
             InvariantBroken: The output breaks a rule.

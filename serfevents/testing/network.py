@@ -1,7 +1,7 @@
-"""The network kernel: named state machines, a virtual clock, faulty links and one event queue.
+"""A discrete-event network simulator that runs named state machines over faulty links.
 
-This module simulates time, links and paused processes. It depends only on the state machine
-contract, and is independent of Serf.
+This module simulates time, links and paused processes. The module works with any state machine that
+has `poll`, `next_timeout` and `handle_timeout`, and is independent of Serf.
 """
 
 from __future__ import annotations

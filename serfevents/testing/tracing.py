@@ -19,7 +19,7 @@ from serfevents.testing.cluster import Cluster
 from serfevents.testing.tracer import Record, Tracer
 from serfevents.wire.messages import MessageType
 
-#: Outputs that are not events.
+#: The names of the output classes that the tracer treats as I/O requests, not as events.
 EFFECTS = ("Broadcast", "SendReply", "Remember", "UpdateMeta", "ChangeKeyring", "Rejoin")
 _CLOCKS = ("member_time", "event_time", "query_time")
 
@@ -27,8 +27,8 @@ _CLOCKS = ("member_time", "event_time", "query_time")
 def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
     """Start tracing a cluster; `serfevents.testing.tracer` describes the record format.
 
-    The state of a member is its three Lamport clocks. A packet has the `type` of its first payload,
-    and the types of all its payloads in `parts`.
+    The trace records a member's three Lamport clocks as the member's state. In the record of a
+    packet, `type` is the type of the first message, and `parts` lists the types of all messages.
     """
 
     def state(name: str) -> Record:

@@ -1,6 +1,6 @@
 """Encoding and decoding of Serf's messages, which travel as memberlist user messages.
 
-This module owns the layout of each message. It applies no protocol rules, so every well-formed
+This module defines the layout of each message. It applies no protocol rules, so every well-formed
 message is decoded. A decoder takes the whole payload, including the type byte. Gossip delivers the
 same message many times, so decoded messages are stored in a bounded cache. The cache does not
 affect any result, because its keys are the complete payloads.
@@ -66,7 +66,8 @@ from serfevents.wire.messages import (
 #: Maximum number of filters in one query.
 FILTERS_MAX: Final = 128
 
-#: The maximum size of a cached payload. Larger payloads are decoded each time.
+#: The maximum size in bytes of a payload whose decoded message is cached. Larger payloads are
+#: decoded each time.
 MEMO_SIZE_MAX: Final = 2048
 
 _NANOSECONDS: Final = 1_000_000_000
@@ -156,10 +157,10 @@ def decode_query_response(payload: bytes) -> QueryResponse:
 
 
 def decode_relay(payload: bytes) -> Relay:
-    """Decode a message to relay, and its recipient.
+    """Decode a relay request into the destination and the message to forward.
 
     Raises:
-        DecodeError: `payload` is not such a message.
+        DecodeError: `payload` is malformed.
     """
     fields, message = decode_fields_and_rest(payload[1:])
     to = fields.get(b"DestAddr")
@@ -177,7 +178,8 @@ def decode_filter(blob: bytes) -> Filter:
     """Decode one filter of a query.
 
     Raises:
-        DecodeError: `blob` is malformed, or has an unknown type. No member matches such a filter.
+        DecodeError: `blob` is malformed, or has an unknown filter type. The caller must treat an
+            undecodable filter as matching no member.
     """
     kind = blob[0] if blob else -1
     if kind == FilterType.NODE:
@@ -202,10 +204,12 @@ _VERSIONS = (
 
 
 def decode_conflict_response(payload: bytes) -> ConflictResponse:
-    """Decode a member's record of a disputed name; `name` is empty if there is no record.
+    """Decode a response to a name conflict query.
+
+    The result's `name` is empty if the responder knows no member with the conflicting name.
 
     Raises:
-        DecodeError: `payload` is not such a message.
+        DecodeError: `payload` is malformed.
     """
     if payload[:1] != _CONFLICT_RESPONSE:
         raise DecodeError("unknown-type", "the message is not a response to a name conflict query")
@@ -225,10 +229,10 @@ def decode_conflict_response(payload: bytes) -> ConflictResponse:
 
 
 def decode_key_request(payload: bytes) -> KeyRequest:
-    """Decode the key in a key query.
+    """Decode the payload of a keyring query, which contains a gossip encryption key.
 
     Raises:
-        DecodeError: `payload` is not such a message.
+        DecodeError: `payload` is malformed.
     """
     if payload[:1] != _KEY_REQUEST:
         raise DecodeError("unknown-type", "the message is not a key request")
@@ -236,10 +240,10 @@ def decode_key_request(payload: bytes) -> KeyRequest:
 
 
 def decode_key_response(payload: bytes) -> KeyResponse:
-    """Decode a member's response to a key query.
+    """Decode a member's response to a query that lists or changes the gossip keyring.
 
     Raises:
-        DecodeError: `payload` is not such a message.
+        DecodeError: `payload` is malformed.
     """
     if payload[:1] != _KEY_RESPONSE:
         raise DecodeError("unknown-type", "the message is not a response to a key query")
@@ -258,7 +262,7 @@ def _endpoint(address: Address | None, name: str) -> Address:
 
 
 def _address(packed: bytes, port: int) -> Address | None:
-    """Return an endpoint, or None if the address bytes or the port are invalid."""
+    """Return `(ip, port)` for a packed IP address; None if the IP or port is invalid or zero."""
     if len(packed) not in (4, 16) or not any(packed) or not 0 < port <= U16_MAX:
         return None
     return unpack_ip(packed), port
@@ -330,7 +334,7 @@ def encode_query(query: Query) -> bytes:
 
 
 def nanoseconds(seconds: float) -> int:
-    """Return a duration in whole nanoseconds, capped at Go's maximum duration."""
+    """Convert `seconds` to the nearest whole number of nanoseconds, at most 2**63 - 1."""
     return min(math.floor(seconds * _NANOSECONDS + 0.5), INT_MAX)
 
 
@@ -368,7 +372,7 @@ def encode_filter(each: Filter) -> bytes:
 
 
 def encode_conflict_response(response: ConflictResponse | None) -> bytes:
-    """Encode the local record of a disputed name; pass None if the name is unknown."""
+    """Encode a response to a name conflict query; pass None if no member has the queried name."""
     if response is None:
         return _CONFLICT_RESPONSE + NIL
     host, port = _endpoint(response.address, response.name)
@@ -403,12 +407,15 @@ def encode_pairs(pairs: Iterable[tuple[str, str]]) -> bytes:
 
 
 def encode_key_request(request: KeyRequest) -> bytes:
-    """Encode the payload of a key query; as in Serf, an empty key is an empty raw value."""
+    """Encode the payload of a keyring query.
+
+    As in Serf, an empty key is encoded as an empty msgpack raw value, not as nil.
+    """
     return _KEY_REQUEST + encode_map([("Key", encode_raw(request.key))])
 
 
 def encode_key_response(response: KeyResponse) -> bytes:
-    """Encode the response to a key query."""
+    """Encode the response to a query that lists or changes the gossip keyring."""
     keys = encode_array(map(encode_text, response.keys)) if response.keys else NIL
     return _KEY_RESPONSE + encode_map(
         [

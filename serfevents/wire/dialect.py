@@ -1,13 +1,13 @@
-"""The wire's msgpack dialect: encoding and decoding of fields.
+"""Encoding and decoding of message fields in the variant of msgpack that Serf uses.
 
 Encoders write the old "raw" family only (no str8, no bin), integers in their shortest form, and
-empty bytes as nil. Decoders are more liberal. They accept raw, str8 and bin values, any field
-order, unknown keys, nil for the zero value, and an array of small integers for bytes. This module
-is independent of messages (codec.py).
+empty bytes as nil. The decoders accept more forms than the encoders write: raw, str8 and bin
+values, any field order, unknown keys, nil in place of 0, false or an empty value, and an array of
+integers from 0 to 255 in place of bytes. The layout of each message is in codec.py.
 
-Unlike go-msgpack, decoders reject forms that no peer writes: a struct as an array, a map for bytes
-or for an array, an integer for a bool, and unknown fields that msgpack's timestamp extension can't
-represent.
+Unlike go-msgpack, decoders reject forms that no peer writes: a struct encoded as an array, a map in
+place of bytes or an array, an integer in place of a bool, and an unknown field that contains an
+invalid msgpack timestamp extension.
 
 Source: hashicorp/go-msgpack, with the options that Serf gives it.
 """
@@ -25,9 +25,9 @@ from serfevents.wire.claims import check_claims
 
 Fields: TypeAlias = Mapping[bytes, object]
 
-#: Largest map that is decoded in one piece, in bytes. Decoded objects take up to a hundred times
-#: their encoded size (an empty map is one byte on the wire), so this bounds the memory that hostile
-#: input can allocate.
+#: The maximum size in bytes of the input to `decode_value` and `decode_fields`. Decoded objects
+#: take up to a hundred times their encoded size (an empty map is one byte on the wire), so this
+#: bounds the memory that hostile input can allocate.
 MESSAGE_SIZE_MAX: Final = 131072
 #: Maximum number of elements in a map or an array; no valid field has that many.
 ELEMENTS_MAX: Final = 4096
@@ -36,7 +36,7 @@ U8_MAX: Final = 2**8 - 1
 U16_MAX: Final = 2**16 - 1
 U32_MAX: Final = 2**32 - 1
 U64_MAX: Final = 2**64 - 1
-#: Durations and some ports are signed on the wire.
+#: The largest signed 64-bit integer. Durations and some ports are signed on the wire.
 INT_MAX: Final = 2**63 - 1
 
 NIL: Final = b"\xc0"
@@ -66,12 +66,12 @@ def encode_raw(value: bytes) -> bytes:
 
 
 def encode_bytes(value: bytes) -> bytes:
-    """Encode bytes as a raw value; as in Go, empty bytes are nil."""
+    """Encode bytes as a msgpack raw value; encode empty bytes as nil, like a nil slice in Go."""
     return encode_raw(value) if value else NIL
 
 
 def encode_text(value: str) -> bytes:
-    """Encode a string as a UTF-8 raw value, restoring invalid bytes with `surrogateescape`."""
+    """Encode a string as a msgpack raw value, using UTF-8 with `surrogateescape`."""
     return encode_raw(value.encode("utf-8", "surrogateescape"))
 
 
@@ -123,16 +123,18 @@ def decode_fields(data: bytes) -> Fields:
         data: The encoded map, which may have at most `MESSAGE_SIZE_MAX` bytes.
 
     Raises:
-        DecodeError: `too-large`, or `malformed`.
+        DecodeError: `data` exceeds `MESSAGE_SIZE_MAX` bytes (reason `too-large`), or cannot be
+            decoded (reason `malformed`).
     """
     return decode_fields_and_rest(data)[0]
 
 
 def decode_fields_and_rest(data: bytes) -> tuple[Fields, bytes]:
-    """Return the map that `data` begins with, and the bytes after it.
+    """Decode the msgpack map at the start of `data`; return the map and the remaining bytes.
 
     Raises:
-        DecodeError: `too-large`, or `malformed`.
+        DecodeError: `data` exceeds `MESSAGE_SIZE_MAX` bytes (reason `too-large`), or cannot be
+            decoded (reason `malformed`).
     """
     value, rest = decode_value(data)
     if type(value) is dict:
@@ -143,10 +145,11 @@ def decode_fields_and_rest(data: bytes) -> tuple[Fields, bytes]:
 
 
 def decode_value(data: bytes) -> tuple[object, bytes]:
-    """Return the value that `data` begins with, and the bytes after it.
+    """Decode the first msgpack value in `data`; return the value and the remaining bytes.
 
     Raises:
-        DecodeError: `too-large`, or `malformed`.
+        DecodeError: `data` exceeds `MESSAGE_SIZE_MAX` bytes (reason `too-large`), or cannot be
+            decoded (reason `malformed`).
     """
     if len(data) > MESSAGE_SIZE_MAX:
         raise DecodeError(
@@ -165,7 +168,9 @@ def decode_value(data: bytes) -> tuple[object, bytes]:
 
 
 def take_int(fields: Fields, key: bytes, minimum: int, maximum: int) -> int:
-    """Return an integer field from `minimum` to `maximum`; 0 if it is missing or nil.
+    """Return the integer `fields[key]`, or 0 if the field is missing or nil.
+
+    An integer in the field must be between `minimum` and `maximum`, inclusive.
 
     Raises:
         DecodeError: The value has the wrong type or is out of range (reason `bad-field`).
@@ -181,7 +186,9 @@ def take_int(fields: Fields, key: bytes, minimum: int, maximum: int) -> int:
 
 
 def take_uint(fields: Fields, key: bytes, maximum: int) -> int:
-    """Return an integer field from 0 to `maximum`; 0 if it is missing or nil.
+    """Return the integer `fields[key]`, or 0 if the field is missing or nil.
+
+    An integer in the field must be between 0 and `maximum`, inclusive.
 
     Raises:
         DecodeError: The value has the wrong type or is out of range (reason `bad-field`).
@@ -190,7 +197,9 @@ def take_uint(fields: Fields, key: bytes, maximum: int) -> int:
 
 
 def to_bytes(value: object, what: str) -> bytes:
-    """Return a decoded value that must be bytes; nil means empty bytes.
+    """Convert a decoded msgpack value (bytes, a list of byte values, or nil) to bytes.
+
+    Nil becomes `b""`. `what` names the value in the error message.
 
     Raises:
         DecodeError: The value has the wrong type (reason `bad-field`).
@@ -205,7 +214,7 @@ def to_bytes(value: object, what: str) -> bytes:
 
 
 def to_text(value: object, what: str) -> str:
-    """Return a decoded value that must be text, with surrogate escapes if it is not UTF-8.
+    """Convert a decoded msgpack value to a string, using UTF-8 with `surrogateescape`.
 
     Raises:
         DecodeError: The value has the wrong type (reason `bad-field`).

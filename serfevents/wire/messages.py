@@ -1,8 +1,8 @@
-"""Serf's messages, decoded.
+"""The classes that represent decoded Serf messages.
 
-This module defines the fields and type numbers; codec.py encodes them. Most classes are unfrozen
-for speed, because each incoming payload creates an object. Treat them as immutable, because equal
-bytes may share one object.
+This module defines the fields and type numbers; codec.py encodes them. Most classes are not frozen,
+because frozen instances are slower to create. Treat the instances as immutable, because the
+decoders cache their results and may return the same instance for equal payloads.
 
 Source: serf/messages.go.
 """
@@ -18,7 +18,7 @@ from serfevents.records import Address
 
 
 class MessageType(IntEnum):
-    """The first byte of a message."""
+    """The type of a Serf message, which is encoded as the message's first byte."""
 
     LEAVE = 0
     JOIN = 1
@@ -33,7 +33,7 @@ class MessageType(IntEnum):
 
 
 class FilterType(IntEnum):
-    """The first byte of a query's filter."""
+    """The type of a query filter, which is encoded as the filter's first byte."""
 
     NODE = 0
     TAG = 1
@@ -58,7 +58,7 @@ FLAG_NO_BROADCAST: Final = QueryFlag.NO_BROADCAST.value
 
 @define
 class JoinIntent:
-    """A member joins the cluster, or refutes a leave intent about itself."""
+    """A message with which a member announces its join, or refutes a leave intent about itself."""
 
     ltime: int
     node: str
@@ -66,10 +66,10 @@ class JoinIntent:
 
 @define
 class LeaveIntent:
-    """A member is about to leave, or an operator declares that a failed member has left.
+    """A message that a member is about to leave, or that an operator forced it to leave.
 
     Attributes:
-        ltime: Lamport time of the member clock.
+        ltime: The intent's Lamport time, from the clock that orders join and leave intents.
         node: The member that leaves.
         prune: Whether the member is also removed from the member list.
     """
@@ -81,12 +81,12 @@ class LeaveIntent:
 
 @define
 class UserEvent:
-    """An event of the application.
+    """An application-defined event that is broadcast to all members.
 
     Attributes:
         ltime: Lamport time of the event clock.
         name: The event's name, which handlers filter on.
-        payload: The application's bytes.
+        payload: Application-defined data, which Serf does not interpret.
         coalesce: Whether a receiver may deliver only the newest event with this name.
     """
 
@@ -102,15 +102,17 @@ class Query:
 
     Attributes:
         ltime: Lamport time of the query clock. Together with `id`, it identifies the query.
-        id: A random number, u32.
+        id: A random unsigned 32-bit integer.
         address: The address for responses; None if the message has no valid address.
         source: The name of the member that sent the query; empty if the sender omitted its name.
-        filters: Encoded filters, all of which must match.
+        filters: The encoded filters. A member processes the query only if it matches every filter.
         flags: See `QueryFlag`.
-        relay_factor: The number of additional members, 0 to 255, that relay each response.
-        timeout: Seconds for which the originator waits for responses; may be negative.
+        relay_factor: The number of other members, 0 to 255, through which each responder sends
+            extra copies of its response.
+        timeout: Seconds for which the originator waits for responses. The wire field is signed, so
+            a decoded timeout may be negative.
         name: The query's name; `_serf_*` is reserved for Serf.
-        payload: The application's bytes.
+        payload: Application-defined data, which Serf does not interpret.
     """
 
     ltime: int
@@ -146,12 +148,12 @@ class QueryResponse:
 
 @define
 class Relay:
-    """A response that another member should relay.
+    """A request that the receiving member forward a query response to the query's originator.
 
     Attributes:
-        address: The receiver's address; None if the message has no valid address.
-        name: The receiver's name; empty if not given.
-        message: The message to pass on, type byte first.
+        address: The address to forward `message` to; None if the message has no valid address.
+        name: The name of the member to forward `message` to; empty if the sender omitted it.
+        message: The encoded message to forward, including its leading type byte.
     """
 
     address: Address | None
@@ -182,13 +184,13 @@ Filter: TypeAlias = NodeFilter | TagFilter
 
 @frozen
 class ConflictResponse:
-    """The responding member's record of a disputed name.
+    """A response to a name conflict query: the responder's record of the member with that name.
 
     Attributes:
-        name: The disputed name.
+        name: The name that two members claim; empty if the responder knows no such member.
         address: The recorded address; None if the message has no valid address.
-        tags: The recorded tags, as pairs.
-        status: The recorded status, as Serf's number.
+        tags: The recorded tags, as `(name, value)` pairs.
+        status: The recorded status, as the integer value of a `Status`.
         versions: Six bytes: memberlist's minimum, maximum and current protocol version, followed by
             the same three versions of Serf.
     """
@@ -202,20 +204,23 @@ class ConflictResponse:
 
 @frozen
 class KeyRequest:
-    """A key to install, use or remove; empty for a request to list the keys."""
+    """The payload of a keyring query: the gossip encryption key to install, use or remove.
+
+    `key` is empty in a request to list the keys.
+    """
 
     key: bytes
 
 
 @frozen
 class KeyResponse:
-    """A member's response to a key query.
+    """A member's response to a query that lists or changes the gossip encryption keys.
 
     Attributes:
         result: Whether the operation succeeded.
         message: The error message, or an informational message.
         keys: The member's keys in base64, if the query requested a list.
-        primary_key: The member's primary key in base64. Members that run an old version omit it.
+        primary_key: The member's primary key in base64. Older Serf versions omit this field.
     """
 
     result: bool
@@ -229,9 +234,9 @@ class PushPull:
     """A member's clocks, member statuses and recent events, as exchanged in a push/pull.
 
     Attributes:
-        ltime: The sender's member clock.
+        ltime: The sender's Lamport clock for join and leave intents.
         status_ltimes: The Lamport time of the newest intent that the sender knows for each member.
-        left: Members that left.
+        left: The names of the members that have left.
         leaving: The members that are about to leave; `status_ltimes` has the times of their leave
             intents. Serf itself does not send this field.
         staying: The members that have a join intent and a leave intent with the same Lamport time.

@@ -1,12 +1,13 @@
 """Encoding and decoding of push/pull states.
 
 A peer's state is read value by value, and unknown fields are skipped without decoding them, which
-bounds the cost. This module is independent of how states are merged.
+limits the time and memory that a malicious state can consume. This module is independent of how
+states are merged.
 
 Three fields are Shoal extensions, which Serf ignores. `LeavingMembers` lists the members that are
-about to leave. `StayingMembers` lists the members whose join has the same Lamport time as a leave.
-These two fields let a push/pull reconcile the statuses of such members. `CC` preserves an event's
-coalesce flag.
+about to leave. `StayingMembers` lists the members that have a join intent and a leave intent with
+the same Lamport time. These two fields let a push/pull reconcile the statuses of such members. `CC`
+preserves an event's coalesce flag.
 
 Source: serf/messages.go messagePushPull, serf/delegate.go LocalState.
 """
@@ -45,8 +46,9 @@ _by_ltime = attrgetter("ltime")
 def encode_state(state: PushPull) -> bytes:
     """Encode a push/pull state. O(members + events).
 
-    Empty slots of the event buffer are omitted, because the receiver uses each event's Lamport time
-    and not its position.
+    Serf sends its event buffer as an array with one slot per Lamport time. This function omits the
+    empty slots, because the receiver uses each event's Lamport time and not its position in the
+    array.
     """
     events = sorted(state.events, key=_by_ltime)
     slots = [_encode_slot(ltime, group) for ltime, group in groupby(events, key=_by_ltime)]
@@ -86,13 +88,15 @@ def decode_state(data: bytes, *, size_max: int, members_max: int, events_size_ma
     """Decode a peer's push/pull state.
 
     Args:
-        data: The whole state, type byte first.
-        size_max: Maximum size in bytes.
+        data: The encoded state, including its leading message type byte.
+        size_max: The maximum size of `data` in bytes.
         members_max: Maximum number of members that the state may list.
-        events_size_max: Maximum total size of the events' names and payloads, in bytes.
+        events_size_max: Maximum total size of the events' names and payloads, in bytes. Each event
+            counts as 64 additional bytes.
 
     Raises:
-        DecodeError: `unknown-type`, `malformed`, `bad-field` or `too-large`.
+        DecodeError: `data` is not a valid state, or exceeds a limit. The error's `reason` is
+            `unknown-type`, `malformed`, `bad-field` or `too-large`.
     """
     if len(data) > size_max:
         raise DecodeError(
@@ -108,7 +112,7 @@ def decode_state(data: bytes, *, size_max: int, members_max: int, events_size_ma
 
 
 class _StateReader:
-    """Reads one state, value by value."""
+    """Decodes one push/pull state, one msgpack value at a time."""
 
     def __init__(self, data: bytes, members_max: int, events_size_max: int) -> None:
         self._data = data
@@ -119,7 +123,7 @@ class _StateReader:
         self._unpacker.skip()  # msgpack reads the type byte as a small integer.
 
     def read(self) -> PushPull:
-        """Return the state."""
+        """Decode and return the whole push/pull state."""
         state = PushPull()
         if self._is_nil():
             return state
@@ -145,7 +149,7 @@ class _StateReader:
         )
 
     def names(self) -> tuple[str, ...]:
-        """Read a list of members."""
+        """Read an array of member names."""
         count = self._count(self._unpacker.read_array_header())
         return tuple(self._text() for _ in range(count))
 
@@ -169,7 +173,7 @@ class _StateReader:
         return tuple(events)
 
     def _read_slot(self, events: list[UserEvent]) -> None:
-        """Read the events of one Lamport time."""
+        """Read one slot of the event buffer (all events of one Lamport time) into `events`."""
         ltime = 0
         begun = len(events)
         for _ in range(self._fields()):
@@ -238,7 +242,10 @@ class _StateReader:
         return True
 
     def _raw(self) -> bytes:
-        """Read bytes or a string; nil is empty. Other types are rejected before decoding."""
+        """Read a msgpack string or binary value as bytes; return `b""` for nil.
+
+        A value of any other type raises `DecodeError` without being decoded.
+        """
         first = self._peek()
         if first == NIL[0] or 0xA0 <= first <= 0xBF or first in _RAW:
             return self._unpacker.unpack() or b""

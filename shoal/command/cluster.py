@@ -63,7 +63,7 @@ def main(arguments: Sequence[str], program: str) -> int:
 
 
 def play(options: argparse.Namespace, parser: Parser) -> int:
-    """Run until the duration has elapsed or a signal arrives; return the exit code."""
+    """Run the demo cluster for `--duration` seconds or until a signal; return the exit code."""
     check(options, parser)
     names = (attribute.name for attribute in Options.__attrs_attrs__)
     chosen = {name: getattr(options, name) for name in names}
@@ -72,7 +72,7 @@ def play(options: argparse.Namespace, parser: Parser) -> int:
 
 
 def check(options: argparse.Namespace, parser: Parser) -> None:
-    """Validate combinations of arguments, and arguments that have no argparse type."""
+    """Exit with a usage error if a member's port would exceed 65535, or `--name` is invalid."""
     last_port = options.bind[1] + options.members - 1
     if last_port > 65535:
         parser.error(

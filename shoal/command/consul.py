@@ -1,4 +1,4 @@
-"""`shoal consul`: a Consul agent, and the commands that use an agent."""
+"""`shoal consul`: a Consul-compatible agent, and the client commands of Consul's CLI."""
 
 from __future__ import annotations
 

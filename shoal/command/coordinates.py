@@ -1,4 +1,4 @@
-"""`shoal coordinates`: estimate round-trip times from a latency model or a measured matrix."""
+"""`shoal coordinates`: simulate Vivaldi coordinates on synthetic or measured round-trip times."""
 
 from __future__ import annotations
 
@@ -47,12 +47,16 @@ def main(arguments: Sequence[str], program: str) -> int:
 def play(
     options: argparse.Namespace, parser: argparse.ArgumentParser, *, needs_picture: bool = True
 ) -> int:
-    """Run both profiles, print the table, and draw the map if it was requested.
+    """Simulate Vivaldi with Shoal's default settings and with Serf's; return the exit code.
+
+    Print a table that compares the results. With `--picture`, also write a plot of the coordinates
+    to a file.
 
     Args:
-        options: The command line.
-        parser: Reports errors.
-        needs_picture: Whether to return 1 if matplotlib is missing.
+        options: The parsed command-line arguments.
+        parser: The argument parser, which is used to report usage errors.
+        needs_picture: Whether the exit code is 1, instead of 0, if a plot was requested but
+            matplotlib is missing.
     """
     if options.nodes < 2 or options.rounds < 1:
         parser.error("--nodes must be at least 2, and --rounds at least 1")
@@ -90,7 +94,10 @@ def play(
 def latencies(
     options: argparse.Namespace, parser: argparse.ArgumentParser
 ) -> tuple[LatencyModel, Matrix]:
-    """Return the latency model and its matrix of round-trip times."""
+    """Return the latency model to simulate, and the matrix of round-trip times that it uses.
+
+    The matrix is read from `--matrix`, or generated if that flag is absent.
+    """
     if options.matrix is None:
         matrix = internet(options.nodes, Random(options.seed))
         return Jittered(matrix), matrix

@@ -30,7 +30,7 @@ REQUEST_TIMEOUT = 15.0
 
 
 def prepare(name: str, options: argparse.Namespace) -> Callable[[], int]:
-    """Return a function that runs a command and returns its exit code."""
+    """Return a function that runs the `shoal kv` subcommand `name` and returns its exit code."""
     try:
         client = connect(options.at, timeout=REQUEST_TIMEOUT, **options.credentials)
     except (ValueError, TypeError) as error:
@@ -49,7 +49,7 @@ async def _use(client: Client, work: Work, options: argparse.Namespace) -> int:
 
 
 async def get(store: Client, options: argparse.Namespace) -> int:
-    """Print the bytes of one value, or a table of several keys."""
+    """Print the value of one key, or with `--prefix` a table of all keys that have the prefix."""
     with report_if_slow("waiting for the store"):
         if options.prefix:
             entries = await store.list(options.name, stale=options.stale)
@@ -91,7 +91,10 @@ async def watch(store: Client, options: argparse.Namespace) -> int:
 
 
 async def lock(store: Client, options: argparse.Namespace) -> int:
-    """Acquire the lock, run the command, and return its exit code."""
+    """Run the user's command while holding the lock, and return the command's exit code.
+
+    If no command was given, hold the lock until interrupted.
+    """
     async with AsyncExitStack() as stack:
         with report_if_slow(f"waiting for the lock {options.name!r}"):
             value = await _prepare_lock_key(store, options.name)
@@ -108,10 +111,10 @@ async def lock(store: Client, options: argparse.Namespace) -> int:
 
 
 async def _prepare_lock_key(store: Client, name: str) -> bytes | None:
-    """Create the lock's persistent key; return the value to store while the command runs.
+    """Create the key `name` if it is missing; return the value to store while it is locked.
 
     If the key's value is empty, the result is the client's name, which identifies the holder. If
-    the key already has a value, the result is None, so that the value is preserved. For etcd, no
+    the key has a non-empty value, the result is None, so that the value is preserved. For etcd, no
     key is created and the result is None.
     """
     if not store.url.startswith("shoal:"):  # etcd's locks use only the keys under the name
@@ -131,7 +134,7 @@ async def export(store: Client, options: argparse.Namespace) -> int:
 
 
 async def import_(store: Client, options: argparse.Namespace) -> int:
-    """Write the keys of an export."""
+    """Write the keys from the output of `shoal kv export` to the store."""
     from shoal.command.kv import backup  # noqa: PLC0415 - the other commands start faster
 
     return await backup.import_(store, options)

@@ -1,12 +1,13 @@
-"""`shoal kv export` and `shoal kv import`: keys as JSON, in the form of `consul kv export`.
+"""`shoal kv export` and `shoal kv import`: keys as JSON, in the format of `consul kv export`.
 
 A key that expires has the additional field `ttl`, in seconds. The TTL restarts on import. An import
 advances the store's revision, so that new fencing tokens are greater than all tokens that the
-source cluster issued. Sessions are not exported, and neither are the keys that they own. The import
-advances the counters of `Create(sequence="counter")` past the numbers in the imported names.
+source cluster issued. Sessions are not exported, and neither are the keys that they own. An import
+also advances the counters from which `Create(sequence="counter")` numbers new keys, so that new
+keys get higher numbers than the imported keys.
 
 etcd does not distinguish a session from a TTL, so a key with a lease is exported with the lease's
-`ttl`. etcd has neither flags nor counters, and a client cannot advance its revision.
+`ttl`. etcd has neither flags nor counters, and a client cannot make etcd's revision skip ahead.
 """
 
 from __future__ import annotations
@@ -39,7 +40,8 @@ from shoal.remote.client import Client
 #: The number of keys that are written concurrently.
 AT_ONCE = 32
 
-#: The maximum total by which one import advances counters. Each increment costs one operation.
+#: The maximum number of increments that one import applies to all sequence counters together. Each
+#: increment costs one operation.
 COUNTED_MAX = 1_000_000
 #: Counter increments per transaction, within the store's default operation limit.
 _STEP = 127
@@ -101,7 +103,7 @@ async def _with_ttls(store: Client, entries: Sequence[Entry]) -> list[Entry]:
 
 
 def read_backup(name: str | None) -> list[Put]:
-    """Return the commands that write the keys of an export file, or of standard input.
+    """Parse the export file `name` (standard input if None); return one `Put` for each key.
 
     Raises:
         Refused: The input is not the output of `export`.
@@ -168,7 +170,10 @@ async def import_(store: Client, options: argparse.Namespace) -> int:
 
 
 def _check_keys(puts: Iterable[Put]) -> None:
-    """Raise `Refused` if a key is binary, which is possible in an export from etcd."""
+    """Raise `Refused` if a key is not valid UTF-8, or has a NUL after its first character.
+
+    An export from etcd can contain such keys.
+    """
     for put in puts:
         if _BINARY.search(put.key):
             raise Refused(
@@ -177,7 +182,11 @@ def _check_keys(puts: Iterable[Put]) -> None:
 
 
 async def _advance_counters(store: Client, keys: Iterable[str]) -> None:
-    """Make new sequential keys sort after the imported keys, or warn if that is impossible."""
+    """Advance each directory's sequence counter past the numbers that end the imported `keys`.
+
+    Sequential keys that are created later then sort after the imported keys. Print a warning for
+    the keys for which this order cannot be guaranteed.
+    """
     highest: dict[str, int] = {}
     unordered = []
     for key in keys:
@@ -202,7 +211,11 @@ async def _advance_counters(store: Client, keys: Iterable[str]) -> None:
 
 
 async def _consume_numbers(store: Client, directory: str, count: int) -> int:
-    """Advance a directory's counter without changing any key; return the last number used."""
+    """Advance the sequence counter of the key prefix `directory` by `count`.
+
+    One transaction creates and deletes `count` temporary sequential keys. Return the number of the
+    last temporary key.
+    """
     prefix = f"{directory}\x7fimport-"
     creates = (Create(prefix, sequence="counter"),) * count
     result = await store.execute(Txn(then=(*creates, DeleteRange(prefix))))

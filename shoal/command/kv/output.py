@@ -32,7 +32,7 @@ def print_revision(entry: Entry) -> int:
 
 
 def print_deleted(count: int) -> int:
-    """Print how many keys were deleted."""
+    """Print how many keys were deleted; return the exit code, which is 1 if `count` is 0."""
     print(f"deleted {count} key{'' if count == 1 else 's'}")
     return 0 if count else 1
 
@@ -45,5 +45,5 @@ def print_entries(entries: Iterable[Entry]) -> int:
 
 
 def shown(value: bytes) -> str:
-    """Return a value as one line of text."""
+    """Decode a stored value for display on one line, escaping unprintable characters."""
     return printable(value.decode(errors="backslashreplace"))

@@ -48,7 +48,7 @@ def main(arguments: Sequence[str], program: str) -> int:
 
 
 def _command_first(arguments: Sequence[str]) -> list[str]:
-    """Move the flags of `add_store` after the command's name, if they precede the name."""
+    """Return `arguments` with leading connection flags (`--at` etc.) after the subcommand."""
     at = 0
     while at < len(arguments) and arguments[at].partition("=")[0] in _STORE_FLAGS:
         at += 1 if "=" in arguments[at] else 2
@@ -58,7 +58,10 @@ def _command_first(arguments: Sequence[str]) -> list[str]:
 
 
 def _load(name: str, options: argparse.Namespace) -> Callable[[], int]:
-    """Import the client lazily, so that `--help` and usage errors stay fast."""
+    """Import the store client, and return a function that runs the subcommand `name`.
+
+    The import is deferred until this call, so that `--help` and usage errors stay fast.
+    """
     gc.disable()  # loading creates many objects and no garbage
     try:
         from shoal.command.kv.actions import prepare  # noqa: PLC0415
@@ -148,7 +151,7 @@ def add_put(parser: Parser) -> None:
 
 
 def read_value(options: argparse.Namespace) -> None:
-    """Set `options.value` to the bytes of the value, from the file or standard input if needed."""
+    """Set `options.value` to the bytes to write, from VALUE, `--file` or standard input."""
     if options.file is not None:
         if options.value is not None:
             raise argparse.ArgumentTypeError("pass either VALUE or --file, not both")
@@ -203,7 +206,7 @@ def add_lock(parser: Parser) -> None:
 
 
 def life(text: str) -> float:
-    """Parse the TTL of a lock."""
+    """Parse a lock's TTL in seconds, which must be at least `TTL_MIN`."""
     from shoal.coordination.arguments import TTL_MIN  # noqa: PLC0415 - only for locks
 
     if (value := seconds(text)) < TTL_MIN:
@@ -244,8 +247,9 @@ class Command(NamedTuple):
         about: The description for `--help`.
         add: Adds the subcommand's arguments to a parser, except for the key and the flags that
             select the cluster.
-        read: Reads files and standard input. This runs before the event loop starts, so that Ctrl-C
-            can interrupt a read.
+        read: A function that reads the subcommand's input from a file or standard input into the
+            parsed options. The function runs before the event loop starts, so that Ctrl-C can
+            interrupt a read.
         takes_key: Whether the first argument is a key.
     """
 
