@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Literal
 from weakref import ref
 
 from attrs import define
@@ -190,13 +190,18 @@ def close_files() -> None:
 def _fsync(fd: Any) -> None:
     number, host = fd if isinstance(fd, int) else fd.fileno(), _host()
     os.fstat(number)  # raises for a closed descriptor
-    process = host.process
-    if host.is_ambushed(SYNCING):
-        host.strike(SYNCING, f"during fsync{source_line()}")
-        if process.is_dead:
-            halt()
+    _trigger_sync_fault(host, "during fsync")
     sleep(host.sync_time())
     host.disk.sync(number)
+
+
+def _trigger_sync_fault(host: Host, where: str) -> None:
+    """Inject the fault that is waiting for a sync, if there is one."""
+    process = host.process
+    if host.is_ambushed(SYNCING):
+        host.strike(SYNCING, f"{where}{source_line()}")
+        if process.is_dead:
+            halt()
 
 
 def _sync_all() -> None:
@@ -235,7 +240,28 @@ def _reading(name: str, *, listing: bool = False) -> Change:
 
 
 class _Connection(sqlite3.Connection):
-    """An SQLite connection that supports weak references."""
+    """An SQLite connection that supports weak references, and whose commits can trigger a fault.
+
+    The fault occurs when the transaction is durable, but the program has not yet acted on it.
+    """
+
+    def commit(self) -> None:
+        is_open = self.in_transaction
+        super().commit()
+        if is_open:
+            self._committed()
+
+    def __exit__(self, kind: Any, error: Any, traceback: Any) -> Literal[False]:
+        is_open = self.in_transaction
+        super().__exit__(kind, error, traceback)
+        if is_open and kind is None:
+            self._committed()
+        return False
+
+    @staticmethod
+    def _committed() -> None:
+        if program() is not None and not _is_killed():
+            _trigger_sync_fault(_host(), "at the end of an SQLite commit")
 
 
 def _connect(database: Any, *args: Any, **options: Any) -> Any:

@@ -409,7 +409,7 @@ KINDS: Final = {
     "power": FaultKind("cut the power of {host} for {:g} s", _power, (0.1, 5.0)),
     "late power": FaultKind(f"cut the power of {_NEXT} for {{:g}} s", _power, (0.1, 5.0), AFTER),
     "sync power": FaultKind(
-        "cut the power of the next host to call fsync for {:g} s", _power, (0.1, 5.0), SYNCING
+        "cut the power of the next host to sync its disk for {:g} s", _power, (0.1, 5.0), SYNCING
     ),
     "twice": FaultKind(
         "cut the power of {host}, and again while it recovers, for {:g} s in total",

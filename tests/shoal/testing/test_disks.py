@@ -6,6 +6,7 @@ import os
 import sqlite3
 import tempfile
 import time
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -132,6 +133,24 @@ def test_a_file_opened_through_a_directory_descriptor_loses_unsynced_data():
         os.fsync(folder)
 
     assert "" in after("power", write)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("uses_with", [False, True])
+def test_a_power_cut_can_separate_an_sqlite_commit_from_the_next_line(uses_with):
+    def program():
+        database = sqlite3.connect("jobs.db")
+        database.execute("create table if not exists jobs (id integer primary key)")
+        while True:
+            with database if uses_with else nullcontext():
+                number = database.execute("insert into jobs default values").lastrowid
+            database.commit()
+            print(number)
+            time.sleep(1.0)
+
+    cluster = simulate(program, Fault(2.5, "sync power", "n1", 1), seconds=35)
+
+    assert cluster.printed[:5] == ["1", "2", "3", "5", "6"]
 
 
 @pytest.mark.slow
