@@ -89,7 +89,7 @@ def test_the_check_notices_a_command_that_runs_twice(monkeypatch):
     def forgetful(self, command):
         outcome = original(self, command)
         if isinstance(outcome, Duplicate):
-            outcome = self._executing = Execute(command.session, command.serial, command.payload)
+            outcome = self._executing = Execute(outcome.session, outcome.serial, command[-1])
         return outcome
 
     monkeypatch.setattr(Sessions, "_command", forgetful)
