@@ -304,7 +304,7 @@ class SerfEvents:
         broadcasts except the newest `EVENTS_KEPT_ALONE` are also obsolete.
         """
         core = self._core
-        events, queries = core.backlogs[Kind.EVENT], core.backlogs[Kind.QUERY]
+        events, queries = core.backlogs.values()  # hot path: hashing an enum is slow
         numbers = events.expired | queries.expired
         if self._roster.active_count <= 1:
             numbers |= core.finished_queries
