@@ -14,6 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from types import TracebackType
 from typing import Any, Final, Literal
 from weakref import ref
 
@@ -251,7 +252,12 @@ class _Connection(sqlite3.Connection):
         if is_open:
             self._committed()
 
-    def __exit__(self, kind: Any, error: Any, traceback: Any) -> Literal[False]:
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> Literal[False]:
         is_open = self.in_transaction
         super().__exit__(kind, error, traceback)
         if is_open and kind is None:
