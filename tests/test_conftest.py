@@ -67,7 +67,7 @@ def test_no_seeds_at_all_is_a_wrong_use(suite: pytest.Pytester) -> None:
 
 
 @pytest.mark.parametrize(("options", "told"), [((), "False"), (("--rewrite",), "True")])
-def test_a_test_is_told_whether_to_rewrite(
+def test_the_rewrite_fixture_reflects_the_option(
     suite: pytest.Pytester, options: tuple[str, ...], told: str
 ) -> None:
     suite.makepyfile(f"def test_it(rewrite):\n    assert rewrite is {told}\n")
@@ -88,7 +88,7 @@ def test_a_skipped_peer_is_a_failure_where_peers_are_required(
     result.stdout.fnmatch_lines([f"*{REQUIRE_PEERS} is set, but: *no agent here*"])
 
 
-def test_what_takes_long_is_left_out_and_named_unless_asked_for(suite: pytest.Pytester) -> None:
+def test_slow_tests_are_deselected_and_reported_unless_requested(suite: pytest.Pytester) -> None:
     suite.makeini("[pytest]\ntestpaths = .\nmarkers =\n    slow: takes seconds")
     suite.makepyfile(
         """

@@ -550,7 +550,7 @@ TWICE = [call("receive", b"ping 1", "a", now=0.1), call("receive", b"ping 1", "a
 
 
 @pytest.mark.slow
-def test_outputs_that_are_built_when_popped_may_be_fewer_if_the_battery_is_told() -> None:
+def test_late_polls_may_yield_fewer_outputs_if_renders_is_set() -> None:
     Battery(make=RendersLate, queries={"silence": ("a",)}, renders=True).check(TWICE)
 
     with pytest.raises(ContractBroken, match=r"^C2: "):
@@ -564,7 +564,7 @@ class BeginsAnew(Beacon):
         return super().watch(peer, now, eager=eager)
 
 
-def test_a_command_may_begin_again_after_the_end_if_the_battery_is_told() -> None:
+def test_a_command_listed_in_revives_may_restart_the_state_machine() -> None:
     Battery(
         make=BeginsAnew,
         queries={"silence": ("a",)},
@@ -573,7 +573,7 @@ def test_a_command_may_begin_again_after_the_end_if_the_battery_is_told() -> Non
     ).check(TWICE)
 
 
-def test_a_refusal_that_the_battery_was_not_told_of_is_a_fault() -> None:
+def test_an_undeclared_exception_violates_the_contract() -> None:
     with pytest.raises(ContractBroken, match=r"^C14: .*TooManyPeers"):
         Battery(make=Beacon, queries={"silence": ("a",)}).check(LOG)
 

@@ -227,7 +227,7 @@ def test_an_allowed_import_passes(source: str) -> None:
     assert import_faults(source, "memberlist") == []
 
 
-def test_what_one_package_may_import_another_may_not() -> None:
+def test_allowed_imports_differ_between_packages() -> None:
     source = "import cryptography"
 
     assert import_faults(source, "memberlist") == []
@@ -270,7 +270,7 @@ def test_a_pure_use_passes(source: str) -> None:
     assert purity_faults(source) == []
 
 
-def test_what_one_module_may_import_its_package_may_not() -> None:
+def test_a_modules_import_exception_does_not_extend_to_its_package() -> None:
     source = "import hypothesis"
 
     assert import_faults(source, "kvstore", "kvstore.testing.strategies") == []
@@ -279,7 +279,7 @@ def test_what_one_module_may_import_its_package_may_not() -> None:
 
 
 @pytest.mark.parametrize("package", PACKAGES)
-def test_what_needs_more_than_its_package_is_imported_by_no_other_module(package: str) -> None:
+def test_modules_with_extra_dependencies_are_imported_by_no_other_module(package: str) -> None:
     graph = dependencies(dict(modules(package)))
 
     assert [name for name, targets in graph.items() if targets & EXTRAS.keys()] == []
@@ -424,7 +424,7 @@ def test_an_upward_import_is_found():
     assert upward_imports(graph) == ["shoal.etcd.a imports shoal.command.b"]
 
 
-def test_what_decides_in_the_runtime_is_pure_with_all_that_it_imports() -> None:
+def test_the_runtimes_decision_logic_and_its_imports_are_pure() -> None:
     sources = runtime()
     deciding = [name for name in sources if name.startswith(DECIDING)]
     assert all(any(name.startswith(part) for name in deciding) for part in DECIDING)
@@ -437,7 +437,7 @@ def test_what_decides_in_the_runtime_is_pure_with_all_that_it_imports() -> None:
     assert {name: found for name, found in faults.items() if found} == {}
 
 
-def test_what_is_impure_is_found_however_far_away() -> None:
+def test_indirect_impure_imports_are_detected() -> None:
     sources = {"a": "import b", "b": "from c import d", "c": "import time", "e": "import os"}
 
     assert reached(dependencies(sources), ["a"]) == {"a", "b", "c"}

@@ -52,7 +52,7 @@ def check_storage(open_on: Callable[[SimulatedDisk], WalStorage]) -> None:
 
 
 @pytest.mark.slow
-def test_sound_code_passes() -> None:
+def test_correct_code_passes() -> None:
     check_service()
     check_storage(lambda disk: WalStorage(disk, log_id=bytes(16)))
 

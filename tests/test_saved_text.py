@@ -64,7 +64,7 @@ def test_several_gzip_files_in_one_are_one_text(reader: ModuleType) -> None:
         (gzip.compress(b"0 25", mtime=0)[:-8] + b"damaged!", "the gzip data is damaged"),
     ],
 )
-def test_what_cannot_be_read_is_refused_with_the_reason(
+def test_an_unreadable_file_is_rejected_with_the_reason(
     reader: ModuleType, data: bytes, reason: str
 ) -> None:
     with pytest.raises(ValueError, match="^(the file is )?" + reason):

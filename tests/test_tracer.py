@@ -30,7 +30,7 @@ simulators = pytest.mark.parametrize(
 
 
 @simulators
-def test_what_befalls_a_cluster_is_recorded(make: Callable[..., Any], module: Any) -> None:
+def test_cluster_events_are_recorded(make: Callable[..., Any], module: Any) -> None:
     records: list[dict[str, Any]] = []
     cluster = make(seed=1)
     cluster.start(3)

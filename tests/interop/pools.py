@@ -47,7 +47,7 @@ class Pool:
         return agent
 
     def fill(self, *options: str, **settings: Any) -> None:
-        """Start everybody; each but the first joins through one of the other side."""
+        """Start all agents. Each except the first joins through an agent of the other kind."""
         self.settings |= settings
 
         def start(name: str) -> None:
@@ -62,7 +62,7 @@ class Pool:
         self.agree()
 
     def agree(self, *names: str, status: str = "alive") -> None:
-        """Wait until everybody who runs holds these (or all who run) for alive."""
+        """Wait until every running agent reports `status` for `names`, or for all running ones."""
         running = [name for name, agent in self.agents.items() if agent.process.poll() is None]
         expected = dict.fromkeys(names or running, status)
         for name in running:

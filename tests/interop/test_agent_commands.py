@@ -76,7 +76,7 @@ def knows_both(agent: Agent) -> bool:
     return [agent.status(name) for name in ("one", "two")] == ["alive", "alive"]
 
 
-def test_every_flag_of_theirs_is_known_to_ours(serf: str) -> None:
+def test_every_serf_flag_is_recognised(serf: str) -> None:
     """Those that ours leaves out are refused for a reason, and not as unknown."""
     shown = subprocess.run([serf, "agent", "-help"], capture_output=True, text=True, check=False)
     flags = re.findall(r"^  -([a-z-]+)", shown.stdout + shown.stderr, re.MULTILINE)
@@ -189,7 +189,7 @@ def test_join_says_how_many_were_contacted(start: Start) -> None:
     until(lambda: two.status("one") == "alive")
 
 
-def test_a_join_that_reaches_nobody_is_an_error(start: Start) -> None:
+def test_a_join_that_reaches_no_member_is_an_error(start: Start) -> None:
     one = start("one")
 
     answer = one.cli("join", "127.0.0.1:1", "127.0.0.1:2")
@@ -330,7 +330,7 @@ def test_queries_that_are_too_large_or_reserved_are_refused(one: Agent) -> None:
     assert reserved.stdout == ("Error sending query: Queries cannot contain the '_serf_' prefix\n")
 
 
-def test_reachability_contacts_everybody(one: Agent) -> None:
+def test_reachability_contacts_every_member(one: Agent) -> None:
     said = output(one.cli("reachability", "-verbose"))
 
     assert "Total members: 2, live members: 2\n" in said
@@ -521,7 +521,7 @@ def test_a_client_answers_queries_of_its_stream(start: Start) -> None:
     assert unknown.head["Error"] == "No pending queries matching ID"
 
 
-def test_hostile_clients_harm_nobody(one: Agent, seed: int) -> None:
+def test_hostile_clients_do_not_affect_the_pool(one: Agent, seed: int) -> None:
     address = parse_address(one.rpc, 7373)
     rng = Random(seed)
     handshake = msgpack.packb({"Command": "handshake", "Seq": 0}) + msgpack.packb({"Version": 1})

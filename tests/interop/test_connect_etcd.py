@@ -50,7 +50,7 @@ def running(command):
             process.kill()
 
 
-def test_a_lock_of_etcdctl_blocks_ours(etcd, store):
+def test_an_etcdctl_lock_blocks_a_shoal_lock(etcd, store):
     with running(etcdctl(etcd, "lock", "theirs")) as holder:
         assert holder.stdout.readline().startswith("theirs/")
         assert not store.lock("theirs").acquire(timeout=0.2)
@@ -59,7 +59,7 @@ def test_a_lock_of_etcdctl_blocks_ours(etcd, store):
             pass
 
 
-def test_our_lock_blocks_etcdctl(etcd, store):
+def test_a_shoal_lock_blocks_etcdctl(etcd, store):
     lock = store.lock("ours", ttl=30)
     lock.acquire()
     with running(etcdctl(etcd, "lock", "ours", "echo", "locked")) as waiter:
@@ -98,7 +98,7 @@ def test_a_lock_under_a_prefix_of_plain_keys_fails_instead_of_waiting(store):
         Txn(then=(Put("unsupported"), Check("unsupported"))),
     ],
 )
-def test_what_etcd_cannot_do_raises_before_anything_is_written(store, command):
+def test_unsupported_operations_raise_before_anything_is_written(store, command):
     with pytest.raises(shoal.Refused, match="etcd does not support"):
         store.execute(command)
 

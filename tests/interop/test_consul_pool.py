@@ -75,7 +75,7 @@ def client(directory: Path, pool: Address, *options: str, stays: bool = True) ->
     return OurAgent("us", directory, join, *CLIENT, ID, *options, stays=stays)
 
 
-def test_our_agent_is_a_node_of_the_catalog(serf: str, consul: Consul, tmp_path: Path) -> None:
+def test_a_shoal_agent_is_a_node_in_the_catalog(serf: str, consul: Consul, tmp_path: Path) -> None:
     us = client(tmp_path, consul.pool, "-tag=dc=dc1")
     try:
         until(lambda: consul.nodes() == ["srv", "us"])

@@ -101,7 +101,7 @@ def test_leases_that_end_together_have_a_revision_each(etcd: servers.Etcd) -> No
         assert call(ours, everything) == real.call(everything)
 
 
-def test_a_quiet_watch_is_told_progress_and_a_busy_one_is_not(
+def test_only_an_idle_watch_receives_progress_notifications(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
     option = "--experimental-watch-progress-notify-interval=300ms"

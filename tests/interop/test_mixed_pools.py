@@ -93,7 +93,7 @@ def test_round_trip_times_are_plausible_both_ways(pool: Pool) -> None:
 # --- events -----------------------------------------------------------------------------------
 
 
-def test_events_of_both_sides_reach_everybody_once(pool: Pool) -> None:
+def test_events_from_both_kinds_of_agent_reach_every_member_once(pool: Pool) -> None:
     listeners = pool.listen("user")
     clients = {name: RpcClient(pool[name].rpc) for name in STARTERS}
 
@@ -155,7 +155,7 @@ def test_queries_are_filtered_acknowledged_answered_and_relayed(pool: Pool, aske
 
 
 @pytest.mark.parametrize("asker", STARTERS)
-def test_everybody_is_reachable(pool: Pool, asker: str) -> None:
+def test_every_member_is_reachable(pool: Pool, asker: str) -> None:
     ask = partial(pool[asker].cli, "reachability")
 
     until(partial(works, ask))

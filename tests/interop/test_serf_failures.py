@@ -62,9 +62,7 @@ def test_frozen_and_killed_members_of_both_sides_are_detected_by_both(
     assert them.status("us") == "alive"
 
 
-def test_a_restarted_member_of_theirs_is_alive_again(
-    agent: StartAgent, member: StartMember
-) -> None:
+def test_a_restarted_serf_agent_is_alive_again(agent: StartAgent, member: StartMember) -> None:
     """A new process under the same name and address begins with incarnation 1 again."""
     us = member("us")
     them = agent("them")

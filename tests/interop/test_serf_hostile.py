@@ -53,7 +53,7 @@ def test_an_agent_without_the_key_gets_nowhere(agent: StartAgent, member: StartM
     assert list(them.members()) == ["them"]
 
 
-def test_a_seed_that_nobody_listens_on_is_reported(member: StartMember) -> None:
+def test_an_unreachable_seed_is_reported(member: StartMember) -> None:
     us = member("us")
 
     (outcome,) = refused(us, free_address())

@@ -547,7 +547,7 @@ def test_odd_input_gets_upstream_s_verdict_or_a_stricter_one(op: Any) -> None:
         assert run(op) == result_of(op)
 
 
-def test_what_is_stricter_is_what_upstream_accepts() -> None:
+def test_upstream_accepts_every_vector_listed_as_stricter() -> None:
     accepted = {op["name"] for op in MEMBERLIST["ops"] if op["ok"]}
 
     assert set(STRICTER) <= accepted

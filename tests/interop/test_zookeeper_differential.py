@@ -277,9 +277,7 @@ def pair(zookeeper: ZooKeeper, client: KazooClient) -> Iterator[Pair]:
 
 
 @pytest.mark.parametrize("path", ["/", "//", "//a", "/."])
-def test_what_cannot_be_done_with_the_root_is_refused_by_the_same_number(
-    pair: Pair, path: str
-) -> None:
+def test_invalid_operations_on_the_root_get_the_same_error_code(pair: Pair, path: str) -> None:
     root, pair.real.root = pair.real.root, ""
     ours, real = pair.sessions[0]
 

@@ -130,7 +130,7 @@ def test_a_clock_that_stops_or_goes_back_expires_nothing(now: int | None) -> Non
 
 @pytest.mark.slow
 @given(st.lists(any_command(), max_size=15), st.data())
-def test_whatever_a_log_can_hold_is_answered(log: list[Any], data: st.DataObject) -> None:
+def test_every_possible_log_entry_has_a_result(log: list[Any], data: st.DataObject) -> None:
     store = busy_store()
     for command in log:
         now = data.draw(st.none() | st.integers(0, TIME_MAX))
@@ -496,7 +496,7 @@ class Text(str):
         lambda: Rule("key", Text("a")),
     ],
 )
-def test_what_cannot_be_written_to_a_snapshot_does_not_get_into_a_store(build: Any) -> None:
+def test_a_value_that_a_snapshot_cannot_encode_is_rejected(build: Any) -> None:
     with pytest.raises(TypeError, match="it must be str"):
         build()
 

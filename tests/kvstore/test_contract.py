@@ -340,7 +340,7 @@ def test_c5_an_early_timeout_changes_nothing() -> None:
     assert (hub.ready(), hub.next_timeout()) == ((), 110.0)
 
 
-def test_c6_a_timeout_on_the_dot_moves_on() -> None:
+def test_c6_a_timeout_exactly_at_the_deadline_advances_it() -> None:
     hub, watch = quiet()
 
     hub.handle_timeout(110.0)

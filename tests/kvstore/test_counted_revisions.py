@@ -108,7 +108,7 @@ def test_each_session_that_ends_has_a_revision() -> None:
     ]
 
 
-def test_what_a_transaction_wrote_and_took_back_has_its_own_revision() -> None:
+def test_a_transaction_that_undoes_its_own_write_still_consumes_a_revision() -> None:
     """Otherwise the next change would get a revision that somebody was already told."""
     store = made(Put("a", b"1"), store=Store(COUNTED))
 
@@ -163,7 +163,9 @@ def test_no_export_since_an_index_of_what_is_counted() -> None:
         {"depth_max": 33},
     ],
 )
-def test_what_old_replicas_lack_needs_the_next_level(more: dict[str, Any]) -> None:
+def test_features_that_old_replicas_lack_require_the_next_feature_level(
+    more: dict[str, Any],
+) -> None:
     with pytest.raises(ValueError, match="needs feature_level 2"):
         attrs.evolve(Config(), **more)
     attrs.evolve(Config(), **more, feature_level=2)

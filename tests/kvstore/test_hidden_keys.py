@@ -87,7 +87,7 @@ def test_hidden_keys_behave_like_other_keys_when_named_explicitly() -> None:
     assert done(store, Create("\0queue/", sequence="counter"), PutOk).key == "\0queue/0000000000"
 
 
-def test_they_outlive_a_snapshot() -> None:
+def test_hidden_keys_survive_a_snapshot() -> None:
     store = made(SetQuota("", max_keys=5), SetQuota("\0catalog/", max_keys=5), store=filled())
 
     copy = restored(store)

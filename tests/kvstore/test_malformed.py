@@ -264,7 +264,7 @@ def test_a_type_error_includes_the_remedy(wrong: Command, advice: str) -> None:
 
 @pytest.mark.slow
 @given(any_command())
-def test_what_the_codec_reads_is_never_taken_for_a_mistake(command: Command) -> None:
+def test_a_decoded_command_never_raises_a_misuse_error(command: Command) -> None:
     check_types(read_command(encode_command(command))[0])
 
 

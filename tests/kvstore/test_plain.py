@@ -27,7 +27,7 @@ def test_values_of_different_classes_differ() -> None:
     assert Get("a") != "a"
 
 
-def test_they_print_as_they_are_written() -> None:
+def test_repr_matches_the_constructor_call() -> None:
     assert repr(Get("a", revision=3)) == "Get(key='a', revision=3)"
     assert eval(repr(Put("a", cas=1, owner=None, ttl=5))) == Put("a", cas=1, owner=None, ttl=5)
     assert repr(NotFound("a")) == "NotFound(key='a')"

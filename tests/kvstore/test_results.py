@@ -76,7 +76,7 @@ def test_an_event_reports_a_change_with_what_was_asked_for() -> None:
     assert make_event((9, "a", None, RECORD, 4, -1)).kind == "delete"
 
 
-def test_what_was_applied_is_equal_to_the_same_elsewhere() -> None:
+def test_applied_results_are_equal_across_replicas() -> None:
     def apply() -> list[Applied]:
         store = made(SessionOpen("s"))
         return [store.apply(command) for command in (Put("x/a"), Lock("x/a", "s"), Delete("x/a"))]

@@ -187,7 +187,7 @@ def test_a_refusal_moves_the_index_and_the_clock_and_nothing_else() -> None:
     assert (store.applied_index, store.clock, store.revision) == (2, 200, 1)
 
 
-def test_what_was_applied_reports_its_changes() -> None:
+def test_an_applied_result_reports_its_changes() -> None:
     store = made(Put("a", b"1"))
 
     applied = store.apply(Put("a", b"2"))
@@ -261,7 +261,7 @@ def test_the_past_is_read_directly_too() -> None:
     assert store.count("", revision=2) == 1
 
 
-def test_what_cannot_be_read_raises() -> None:
+def test_an_invalid_direct_read_raises() -> None:
     store = made(Put("a"), Put("b"), Compact(2))
 
     with pytest.raises(CompactedRevision) as compacted:
@@ -312,7 +312,7 @@ def test_an_index_is_never_0_once_a_command_was_applied() -> None:
     assert (store.index_of("a"), store.index_below(""), store.range("").index) == (1, 1, 1)
 
 
-def test_a_waiter_for_a_missing_key_is_not_woken_by_strangers() -> None:
+def test_a_waiter_for_a_missing_key_is_not_woken_by_unrelated_keys() -> None:
     store = made(Put("a/x"), Delete("a/x"))
     before = store.index_of("a/missing")
 

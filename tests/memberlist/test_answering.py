@@ -136,7 +136,7 @@ def test_a_helper_forgets_after_the_probe_timeout() -> None:
     assert hears(a, ack(number), source="c", now=1.5) == []
 
 
-def test_no_nack_to_who_did_not_ask_for_it() -> None:
+def test_no_nack_is_sent_unless_requested() -> None:
     a = idle()
     number = relayed(a, indirect_ping(77, "c", nack=False))
 
@@ -151,7 +151,7 @@ def test_a_request_without_a_source_is_answered_to_the_packets() -> None:
     assert hears(a, ack(number), source="c", now=1.1) == [sent("b", ack(77))]
 
 
-def test_a_request_without_a_port_means_our_own() -> None:
+def test_a_request_without_a_port_uses_the_local_port() -> None:
     """Protocol version 1 had none (memberlist's version table)."""
     (packet,) = hears(idle(), IndirectPing(77, "c", ("10.0.0.3", 0), True), now=1.0)
 
@@ -273,7 +273,7 @@ def test_after_leaving_no_ping_is_waited_for() -> None:
     assert a.dump()["pings_waiting"] == 0
 
 
-def test_a_manual_ping_that_waits_while_we_leave_has_failed() -> None:
+def test_a_pending_manual_ping_fails_when_the_member_leaves() -> None:
     a = idle()
     number = a.ping("c", 1.0)
     a.leave(1.0, timeout=0.1)

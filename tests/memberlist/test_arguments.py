@@ -58,12 +58,12 @@ def test_anything_else_is_no_seed(where: Any) -> None:
         ("fe80::1%eth0", "fe80::1"),
     ],
 )
-def test_our_own_address_is_kept_as_peers_tell_it(host: str, kept: str) -> None:
+def test_the_local_address_is_normalised(host: str, kept: str) -> None:
     assert check_address((host, 7946)) == (kept, 7946)
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::", "::ffff:0.0.0.0", "localhost", "10.0.0"])
-def test_our_own_address_is_an_ip_that_others_can_use(host: str) -> None:
+def test_the_local_address_must_be_a_reachable_ip(host: str) -> None:
     with pytest.raises(ValueError, match=r"cannot reach|IP"):
         check_address((host, 7946))
 
@@ -80,7 +80,7 @@ def test_a_known_member_is_kept_as_it_is() -> None:
         assert check_known(known) is known
 
 
-def test_a_known_members_address_is_kept_as_peers_tell_it() -> None:
+def test_a_known_members_address_is_normalised() -> None:
     known = node("b", 7, DEAD, at=("2001:DB8:0::1", 7946), meta=b"x")
 
     assert check_known(known) == node("b", 7, DEAD, at=("2001:db8::1", 7946), meta=b"x")

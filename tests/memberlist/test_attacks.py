@@ -348,7 +348,7 @@ def test_a_ping_that_a_leave_overtakes_fails() -> None:
     assert drain(a) == [PingFailed(number, "b"), MemberlistLeft(told=False)]
 
 
-def test_a_member_of_an_earlier_life_has_its_address_as_peers_tell_it() -> None:
+def test_a_restored_members_address_is_normalised() -> None:
     mapped, v6 = ("::ffff:10.0.0.2", 7946), ("2001:DB8::0001", 7946)
 
     a = machine("a", knows=[node("b", at=mapped), node("c", at=v6), node("d")])
@@ -403,7 +403,7 @@ def test_known_members_must_be_valid_as_records_from_peers(
         )
 
 
-def test_a_member_of_an_earlier_life_may_have_the_longest_name_or_one_that_is_no_text() -> None:
+def test_a_restored_member_may_have_a_maximum_length_or_non_text_name() -> None:
     longest, odd = known(name="x" * 512, meta=bytes(512), versions=b""), known(name="\udcff")
 
     a = machine("a", knows=[longest, odd])

@@ -31,7 +31,7 @@ def test_applying_returns_the_score_that_it_keeps() -> None:
     assert (health.apply(9), health.score) == (2, 2)
 
 
-def test_a_limit_of_one_keeps_everybody_healthy() -> None:
+def test_a_limit_of_one_disables_health_scaling() -> None:
     health = Awareness(limit=1)
 
     assert health.apply(5) == 0

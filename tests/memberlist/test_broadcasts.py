@@ -83,7 +83,7 @@ def test_among_equals_the_newest_goes_first() -> None:
     assert take(waiting) == [b"new", b"mid", b"old"]
 
 
-def test_what_was_sent_less_often_goes_first_whatever_its_size() -> None:
+def test_the_least_transmitted_broadcast_goes_first_regardless_of_size() -> None:
     """SWIM 4.1: members prefer changes that were gossiped fewer times."""
     waiting = queue(b"sent and long")
     take(waiting)

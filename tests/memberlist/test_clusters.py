@@ -100,7 +100,7 @@ def test_a_leave_is_seen_as_a_leave_and_a_return_as_a_join() -> None:
     assert [names_at(wire, name) for name in "abc"] == [["a", "b", "c"]] * 3
 
 
-def test_a_name_that_left_may_come_back_from_elsewhere_at_once() -> None:
+def test_a_member_that_left_may_rejoin_from_another_address_immediately() -> None:
     wire = cluster("a", "b", "c")
     wire.call("c", "leave")
     wire.run(5.0)
@@ -115,7 +115,7 @@ def test_a_name_that_left_may_come_back_from_elsewhere_at_once() -> None:
     assert wire.heard("a", MemberJoined) == [MemberJoined(node("c", 2, at=address("m")))]
 
 
-def test_new_metadata_reach_everybody_once() -> None:
+def test_new_metadata_reaches_every_member_once() -> None:
     wire = cluster("a", "b", "c")
 
     wire.call("b", "update_meta", b"new")
@@ -127,7 +127,7 @@ def test_new_metadata_reach_everybody_once() -> None:
         ]
 
 
-def test_a_broadcast_reaches_everybody_and_its_outcome_is_reported() -> None:
+def test_a_broadcast_reaches_every_member_and_its_outcome_is_reported() -> None:
     wire = cluster("a", "b", "c", "d", retransmit_mult=8)
 
     number = wire.call("a", "broadcast", b"hello")
@@ -207,7 +207,7 @@ def test_a_member_that_rejects_all_others_stays_alone() -> None:
     assert {event.reason for event in wire.heard("a", NodeRefused)} == {"not-accepted"}
 
 
-def test_a_crash_is_noticed_by_everybody() -> None:
+def test_every_member_detects_a_crash() -> None:
     wire = cluster("a", "b", "c")
     wire.remove("c")
 
@@ -251,7 +251,7 @@ def test_a_label_and_a_key_together_are_no_obstacle() -> None:
     assert all(data[:6] == b"\xf4\x03dc1\x01" for _, _, data in wire.packets)
 
 
-def test_the_wrong_key_harms_nobody() -> None:
+def test_a_packet_with_the_wrong_key_is_rejected_harmlessly() -> None:
     options = {"a": {"keyring": Keyring([KEY])}, "b": {"keyring": Keyring([NEW_KEY])}}
 
     wire = cluster("a", "b", options=options)
@@ -333,7 +333,7 @@ def test_encryption_is_rolled_out_in_four_steps_without_a_gap() -> None:
     assert {data[0] for _, _, data in wire.packets} == {1}
 
 
-def test_keys_rotate_while_everybody_runs() -> None:
+def test_keys_rotate_while_all_members_run() -> None:
     keyrings = {name: Keyring([KEY]) for name in "abc"}
     wire = cluster("a", "b", "c", options={name: {"keyring": keyrings[name]} for name in "abc"})
 

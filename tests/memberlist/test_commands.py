@@ -75,7 +75,7 @@ def test_a_full_queue_of_broadcasts_does_not_even_move_time() -> None:
     assert a.dump() == before
 
 
-def test_a_message_goes_at_once_to_its_member_or_to_any_address() -> None:
+def test_a_message_is_sent_immediately_to_a_member_or_an_address() -> None:
     a = machine("a", knows="b")
     a.broadcast(b"news stay where they are", 1.0)
 
@@ -140,7 +140,7 @@ def test_a_ping_by_hand_reports_the_round_trip_and_the_payload() -> None:
     assert drain(a) == [PingCompleted(number, "b", 0.25, b"coordinates")]
 
 
-def test_a_ping_by_hand_that_is_not_answered_fails_and_blames_nobody() -> None:
+def test_an_unanswered_manual_ping_fails_without_causing_a_suspicion() -> None:
     a = machine("a", knows="b", **IDLE)
     number = a.ping("b", 1.0)
     drain(a)
@@ -185,7 +185,7 @@ def test_a_new_address_is_accepted_when_the_old_address_is_silent() -> None:
     assert MemberUpdated(moved, node("b")) in run(a, 3.0)
 
 
-def test_what_a_seed_holds_against_us_is_corrected_at_once_where_it_has_an_address() -> None:
+def test_a_seeds_claim_against_the_local_member_is_refuted_immediately() -> None:
     told = []
     for seed in (address("b"), ("db.example", 7946)):
         a = machine("a")

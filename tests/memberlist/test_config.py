@@ -214,7 +214,7 @@ def test_knobs_that_contradict_each_other_are_explained(
         {"app_versions": (0, 255, 255)},
     ],
 )
-def test_what_is_unusual_but_sound_is_allowed(changes: dict[str, Any]) -> None:
+def test_unusual_but_valid_settings_are_allowed(changes: dict[str, Any]) -> None:
     config = Config(**changes)
 
     assert {knob: getattr(config, knob) for knob in changes} == changes

@@ -238,7 +238,7 @@ def test_the_contract_holds_with_a_label_and_encryption(log: list[Call]) -> None
 @pytest.mark.slow
 @at_most(15)
 @given(logs(datagrams, commands, size_max=12, step_max=60.0))
-def test_it_obeys_the_contract_when_hardly_ever_woken(log: list[Call]) -> None:
+def test_the_state_machine_obeys_the_contract_with_rare_timeouts(log: list[Call]) -> None:
     battery(talking=False).check(log)
 
 

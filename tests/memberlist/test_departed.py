@@ -210,7 +210,7 @@ def test_a_forgotten_member_may_return_even_with_an_old_incarnation() -> None:
     a.check_invariants()
 
 
-def test_the_dead_can_be_forgotten_at_once() -> None:
+def test_dead_members_can_be_reaped_immediately() -> None:
     a = listener(gossip_to_the_dead_time=0.0)
     hears(a, *killed("c", by="b"), now=1.0)
 

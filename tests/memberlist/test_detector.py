@@ -80,7 +80,7 @@ def test_one_probe_goes_out_each_period_whatever_the_answers_take() -> None:
     assert a.stats.probes == 4
 
 
-def test_a_probe_is_one_ping_with_one_number_and_who_we_are() -> None:
+def test_a_probe_is_one_ping_with_a_sequence_number_and_the_source() -> None:
     a, probe = probing("c")
 
     assert probe.packet == sent("c", ping(probe.sequence, "c", by="a"))
@@ -203,7 +203,7 @@ def test_nacks_are_only_asked_of_helpers_that_know_them(versions: bytes, *, want
 # --- nobody answers --------------------------------------------------------------------------
 
 
-def test_a_member_that_nobody_reaches_is_suspected_with_the_probe_as_evidence() -> None:
+def test_an_unreachable_member_is_suspected_with_the_probe_as_evidence() -> None:
     a, probe = probing("c")
     line = timeline(a, probe.at + 0.5)
     for helper in helpers_of(line):
@@ -222,7 +222,7 @@ def test_a_member_that_nobody_reaches_is_suspected_with_the_probe_as_evidence() 
     assert (a.health, a.stats.probes_failed) == (0, 1)
 
 
-def test_a_failure_after_our_probe_carries_the_probe_as_evidence() -> None:
+def test_a_failure_after_a_local_probe_carries_the_probe_as_evidence() -> None:
     a = prober()
 
     outputs = [output for _, output in peace(a, 40.0, silent="c")]
@@ -234,7 +234,7 @@ def test_a_failure_after_our_probe_carries_the_probe_as_evidence() -> None:
     assert failed.evidence.since == first.ended_at
 
 
-def test_our_own_failed_probe_confirms_what_others_suspect() -> None:
+def test_a_failed_local_probe_confirms_an_existing_suspicion() -> None:
     a = prober()
     hears(a, suspect("c", by="b"), now=0.0)
 
@@ -346,7 +346,7 @@ def test_a_suspected_member_is_notified_with_the_ping() -> None:
 
 
 @pytest.mark.slow
-def test_the_suspected_member_answers_and_refutes_at_once() -> None:
+def test_the_suspected_member_acks_and_refutes_immediately() -> None:
     _, probe = suspected_probe()
     c = machine("c", knows="ab")
 

@@ -164,7 +164,7 @@ def test_suspect_and_dead_members_get_only_the_claim_about_themselves(accusation
     assert any(alive("d") in output.messages for output in told)
 
 
-def test_suspect_and_dead_members_still_get_our_leave_message() -> None:
+def test_suspect_and_dead_members_still_receive_the_leave_message() -> None:
     a = machine("a", knows="b", **TALKING)
     hears(a, suspect("b", by="c"), source="c", now=0.0)
 
@@ -195,7 +195,7 @@ def test_newer_updates_of_a_member_replace_older_ones() -> None:
     assert news(a, 1.0) == (alive("c", 2),)
 
 
-def test_what_no_packet_can_carry_is_not_gossiped_but_counted() -> None:
+def test_an_update_too_large_for_any_packet_is_counted_and_not_gossiped() -> None:
     a = machine("a", knows="b", datagram_size=512)
     hears(a, alive("b", 2), now=1.0)
     hears(a, suspect("b", 2, by="x" * 505), now=1.0)
@@ -305,7 +305,7 @@ def raw(machine: Memberlist) -> list[SendDatagram]:
     return of(SendDatagram, outputs)
 
 
-def test_only_who_understands_a_checksum_gets_one() -> None:
+def test_checksums_are_sent_only_to_members_that_support_them() -> None:
     a = machine("a", knows=["b", node("c", versions=WITHOUT_CRC)], **TALKING, retransmit_mult=2)
     a.broadcast(b"gossip", 0.0)
     a.message("b", b"direct", 0.0)
@@ -365,7 +365,7 @@ def test_broadcasts_without_a_key_never_supersede() -> None:
     assert news(a, 0.0) == (User(b"one"), User(b"one"))
 
 
-def test_what_still_waits_at_the_end_is_dropped() -> None:
+def test_queued_broadcasts_are_dropped_at_shutdown() -> None:
     a = machine("a", knows="b", gossip_interval=0.0)
     number = a.broadcast(b"hello", 0.0, priority=3)
     news(a, 0.0)
@@ -521,7 +521,7 @@ def test_the_share_says_how_often_broadcasts_go_first(share: float, users_first:
     assert sum(packet[1] is User for packet in packets) == users_first
 
 
-def test_what_the_first_leaves_goes_to_the_second() -> None:
+def test_user_broadcasts_use_the_space_that_membership_updates_leave() -> None:
     a = machine("a", knows="b", user_broadcast_share=0.0)
     a.broadcast(b"hello", 0.0)
     hears(a, alive("c"), now=0.0)
@@ -529,7 +529,7 @@ def test_what_the_first_leaves_goes_to_the_second() -> None:
     assert news(a, 0.0) == (alive("c"), User(b"hello"))
 
 
-def test_every_answer_is_an_answer_however_much_there_is_to_tell() -> None:
+def test_every_ping_is_acked_however_many_broadcasts_are_queued() -> None:
     a = machine("a", knows="b")
     for _ in range(1000):
         a.broadcast(bytes(1000), 0.0)

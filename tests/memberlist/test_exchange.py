@@ -76,7 +76,7 @@ def test_a_join_sends_the_state_as_of_when_its_stream_opens() -> None:
     assert speech(a) == [Said(2, push_pull(node("a", 2, meta=b"newer"), join=True))]
 
 
-def test_a_join_learns_whom_its_seed_knows_and_reports_the_outcome() -> None:
+def test_a_join_learns_the_seeds_members_and_reports_the_outcome() -> None:
     a, (stream,) = joining("b")
     a.stream_opened(stream, 0.1)
     drain(a)
@@ -171,7 +171,7 @@ def test_seeds_may_be_ipv6_or_host_names_that_the_driver_resolves() -> None:
     assert drain(a) == [OpenStream(2, seeds[0], TEN), OpenStream(4, seeds[1], TEN)]
 
 
-def test_a_join_tries_few_seeds_at_once_and_continues_when_one_is_done() -> None:
+def test_a_join_limits_concurrent_seeds_and_continues_as_each_finishes() -> None:
     names = "bcdefghijkl"
     a, streams = joining(*names)
 
@@ -219,7 +219,7 @@ def test_a_join_vetoed_here_is_a_refused_seed_and_changes_nothing() -> None:
     assert a.stats.rejected == {"merge-refused": 1}
 
 
-def test_a_member_that_comes_back_corrects_its_seed_at_once() -> None:
+def test_a_restarted_member_corrects_its_seed_immediately() -> None:
     # The seed still holds a newer incarnation of us, with other metadata.
     a, (stream,) = joining("b")
     a.stream_opened(stream, 0.1)
@@ -248,7 +248,7 @@ def test_a_seed_known_by_host_name_only_is_corrected_by_gossip() -> None:
 # --- serving push/pulls ----------------------------------------------------------------------
 
 
-def test_a_push_pull_is_answered_with_our_state_as_it_was_and_then_merged() -> None:
+def test_a_push_pull_is_answered_with_the_state_from_before_the_merge() -> None:
     a = machine("a", knows="c", options={"user_state": lambda join: b"join" if join else b"sync"})
     stream = accepts(a, "b", now=1.0)
 
@@ -365,7 +365,7 @@ def test_a_push_pull_goes_to_a_random_member_once_a_period() -> None:
     assert {to for _, to in opened} == {address("b"), address("c")}
 
 
-def test_a_push_pull_goes_to_who_answered_a_probe_just_now() -> None:
+def test_a_push_pull_goes_to_a_member_that_just_acked_a_probe() -> None:
     """Another cluster's member may have the address of one that is considered alive."""
     a = machine("a", knows="bc", push_pull_interval=0.5, suspicion_mult=1000)
 
@@ -401,7 +401,7 @@ def test_a_healing_contact_is_a_join_without_a_result_event() -> None:
 
 
 @pytest.mark.parametrize("start", range(10))
-def test_some_rounds_of_gossip_after_a_join_somebody_else_is_asked_too(start: int) -> None:
+def test_a_join_is_followed_by_another_push_pull_after_a_few_gossip_rounds(start: int) -> None:
     """A concurrent joiner is learned by gossip only, which occasionally misses one."""
     a = machine("a", seed=start, push_pull_interval=1e6, gossip_interval=0.2)
     a.join([address("b")], 0.0)
@@ -465,7 +465,7 @@ def test_all_streams_together_hold_no_more_than_the_limit() -> None:
     keyed.check_invariants()
 
 
-def test_push_pulls_can_be_turned_off_and_need_somebody() -> None:
+def test_push_pulls_can_be_disabled_and_need_a_peer() -> None:
     assert openings(machine("a", knows="b", push_pull_interval=0.0), 200.0) == []
     assert openings(machine("a", push_pull_interval=30.0), 200.0) == []
 

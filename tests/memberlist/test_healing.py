@@ -441,7 +441,7 @@ def test_a_leave_ends_the_search_and_a_rejoin_takes_it_up_again() -> None:
     assert whom(a, 1300.0) == {"b", "c"}
 
 
-def test_the_application_may_name_whom_to_look_for() -> None:
+def test_the_application_may_name_members_to_search_for() -> None:
     a = healer()
 
     a.look_for("c", address("c"), 1.0)

@@ -51,7 +51,7 @@ def test_a_lone_member_leaves_immediately() -> None:
     assert a.node.state is LEFT
 
 
-def test_a_leave_is_gossiped_in_our_own_name_and_then_completes() -> None:
+def test_a_leave_is_gossiped_in_the_local_members_name_and_then_completes() -> None:
     a = machine("a", knows="b", retransmit_mult=2, **IDLE)
 
     a.leave(1.0)
@@ -73,7 +73,7 @@ def test_a_leave_that_cannot_be_gossiped_ends_at_its_timeout() -> None:
     assert run(a, 4.0) == [MemberlistLeft(told=False)]
 
 
-def test_a_leave_that_is_fully_gossiped_at_its_timeout_counts_as_told() -> None:
+def test_a_leave_that_is_fully_gossiped_at_its_timeout_counts_as_announced() -> None:
     a = machine("a", knows="bcd", gossip_interval=0.2, retransmit_mult=1, **IDLE)
     a.leave(1.0, timeout=0.5)
 
@@ -164,7 +164,7 @@ def test_outputs_from_before_the_end_can_still_be_polled() -> None:
     assert drain(a) == [sent("b", ack(1)), MemberlistLeft(told=True)]
 
 
-def test_a_rejoin_comes_back_above_the_farewell_and_asks_somebody_what_happened() -> None:
+def test_a_rejoin_uses_a_higher_incarnation_and_starts_a_push_pull() -> None:
     a = finished()
 
     a.rejoin(10.0)
@@ -236,7 +236,7 @@ def test_a_second_leave_is_gossiped_like_the_first() -> None:
     assert news(a, 3.0) == (left("a", 2),)
 
 
-def test_only_who_left_can_rejoin() -> None:
+def test_only_a_member_that_left_can_rejoin() -> None:
     a = machine("a", knows="b")
 
     with pytest.raises(ValueError, match="has not left"):

@@ -55,7 +55,7 @@ def unhealthy(score: int, **changes: Any) -> Memberlist:
     return a
 
 
-def test_a_good_probe_improves_our_health() -> None:
+def test_a_successful_probe_improves_local_health() -> None:
     a = unhealthy(1)
     probe = next_probe(a)
 
@@ -66,7 +66,7 @@ def test_a_good_probe_improves_our_health() -> None:
 
 
 @pytest.mark.parametrize(("nacks", "missed"), [(0, 2), (1, 1)])
-def test_each_helper_that_keeps_silent_counts_against_us(nacks: int, missed: int) -> None:
+def test_each_missed_nack_worsens_local_health(nacks: int, missed: int) -> None:
     a, probe = probing("c")
     helpers = helpers_of(timeline(a, probe.at + 0.5))
     for helper in helpers[:nacks]:
@@ -208,7 +208,7 @@ def test_a_dead_peer_leaves_a_healthy_members_health_at_0(preset: str, helpers: 
     assert [event.node.name for event in of(MemberSuspected, outputs)] == ["c"]
 
 
-def test_a_nack_that_comes_after_the_probe_ended_is_in_time_for_our_health() -> None:
+def test_a_nack_after_the_end_of_the_probe_still_counts_for_local_health() -> None:
     a, probe = probing("c")
     helpers = helpers_of(timeline(a, probe.at + 0.5))
     line = peace(a, probe.at + 1.0, silent="c")

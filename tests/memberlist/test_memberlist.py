@@ -163,7 +163,7 @@ def test_a_new_member_knows_itself_and_waits_for_company() -> None:
     assert a.poll() is None
 
 
-def test_a_new_life_begins_above_the_incarnations_of_the_last() -> None:
+def test_a_restart_begins_above_the_previous_incarnation() -> None:
     assert make(incarnation=41).incarnation == 42
     assert make(incarnation=INCARNATION_MAX - 1).incarnation == INCARNATION_MAX
 
@@ -282,7 +282,7 @@ def test_a_payload_of_the_application_is_handed_on() -> None:
     ]
 
 
-def test_acks_and_nacks_that_nobody_waits_for_are_ignored() -> None:
+def test_unexpected_acks_and_nacks_are_ignored() -> None:
     assert hears(machine("a"), ack(1), nack(2), now=0.0) == []
 
 

@@ -86,7 +86,7 @@ def test_has_company_counts_other_alive_or_suspect_members() -> None:
 # --- since when ------------------------------------------------------------------------------
 
 
-def test_the_living_have_no_time_of_death() -> None:
+def test_live_members_have_no_time_of_death() -> None:
     assert table("b").since("b") is None
     assert table("b").since("nobody") is None
 
@@ -122,7 +122,7 @@ def test_a_member_never_probes_itself() -> None:
 
 
 @pytest.mark.parametrize("start", range(20))
-def test_each_round_probes_everybody_once(start: int) -> None:
+def test_each_round_probes_every_member_once(start: int) -> None:
     members = table(*"bcdef", seed=start)
 
     for _ in range(4):
@@ -278,7 +278,7 @@ def test_reaping_many_members_skips_none_in_the_current_round() -> None:
 # --- random picks ----------------------------------------------------------------------------
 
 
-def test_a_sample_has_distinct_living_others() -> None:
+def test_a_sample_contains_distinct_live_peers() -> None:
     members = table(*"bcdefg")
     members.store(node("c", 1, SUSPECT), 1.0)
     members.store(node("e", 1, DEAD), 1.0)
@@ -287,7 +287,7 @@ def test_a_sample_has_distinct_living_others() -> None:
     assert sorted(names(members.sample(9, exclude="d"))) == list("bfg")
 
 
-def test_others_than_the_living_are_sampled_if_that_is_asked() -> None:
+def test_members_that_are_not_alive_are_sampled_on_request() -> None:
     members = table(*"bcd")
     members.store(node("c", 1, SUSPECT), 1.0)
     members.store(node("d", 1, DEAD), 1.0)
@@ -345,7 +345,7 @@ def test_a_large_table_gives_distinct_others_too(start: int) -> None:
 
 
 @pytest.mark.parametrize("k", [1, 3])
-def test_everybody_is_sampled_as_often(k: int) -> None:
+def test_members_are_sampled_uniformly(k: int) -> None:
     """Small tables by searching, large ones by drawing."""
     members = table(*"bcdefg")
     counts: dict[str, int] = {}

@@ -73,7 +73,7 @@ def test_the_same_alive_again_says_nothing() -> None:
     assert news(a, 2.0) == ()
 
 
-def test_an_older_alive_from_somebody_else_says_nothing() -> None:
+def test_an_older_alive_message_about_a_peer_is_ignored() -> None:
     a = listener(knows=[node("b", 5)])
 
     assert hears(a, alive("b", 4, meta=b"x"), source="c", now=1.0) == []
@@ -122,7 +122,7 @@ def test_impossible_protocol_versions_are_refused(versions: bytes) -> None:
 
 
 @pytest.mark.parametrize("size", range(1, 6))
-def test_versions_shorter_than_six_bytes_harm_nobody(size: int) -> None:
+def test_a_version_list_shorter_than_six_bytes_is_harmless(size: int) -> None:
     """No encoder of ours writes them: they are cut out of a good message."""
     a = listener()
     whole = encode(alive("b", 2))
@@ -160,7 +160,7 @@ def test_only_allowed_networks_get_in() -> None:
     ]
 
 
-def test_no_allowed_network_keeps_everybody_out() -> None:
+def test_an_empty_list_of_allowed_networks_rejects_every_member() -> None:
     a = machine("a", allowed_networks=())
 
     assert hears(a, alive("b", 1), now=1.0) == [NodeRefused(alive("b", 1), "address-not-allowed")]
@@ -258,7 +258,7 @@ def test_a_suspected_member_that_does_not_refute_fails() -> None:
     assert (a.stats.suspicions_expired, a.stats.suspicions_degraded) == (1, 1)
 
 
-def test_the_failure_is_passed_on_in_our_name() -> None:
+def test_the_failure_is_gossiped_in_the_local_members_name() -> None:
     a = listener()
     hears(a, suspect("c", by="b"), now=1.0)
     peace(a, 25.0)
@@ -302,7 +302,7 @@ def test_an_independent_suspicion_confirms_it_and_is_passed_on() -> None:
     assert news(a, 2.0) == (suspect("c", by="d"),)
 
 
-def test_what_is_said_past_the_last_confirmation_is_not_passed_on() -> None:
+def test_confirmations_beyond_the_expected_number_are_not_gossiped() -> None:
     a = listener()
     hears(a, suspect("c", by="b"), suspect("c", by="d"), suspect("c", by="e"), now=1.0)
     tell_all(a, 1.0)
@@ -350,7 +350,7 @@ def test_a_member_is_dead_when_its_suspicion_expires_and_not_before(
     assert state(a, "c") == (DEAD, 1)
 
 
-def test_a_confirmation_past_its_new_deadline_ends_it_at_once() -> None:
+def test_a_confirmation_past_the_shortened_deadline_ends_the_suspicion() -> None:
     """The machine is woken late: the second voice comes when the time for it is over already."""
     a = listener()
     hears(a, suspect("c", by="b"), suspect("c", by="d"), now=1.0)
@@ -372,7 +372,7 @@ def test_a_refutation_that_comes_before_the_late_timer_counts() -> None:
     assert state(a, "c") == (ALIVE, 2)
 
 
-def test_a_suspect_gets_the_least_time_once_more_when_we_slept_through_its_end() -> None:
+def test_a_suspicion_that_expired_during_a_pause_is_extended_by_the_minimum_timeout() -> None:
     """Its refutation may wait in the buffers of a process that was stopped."""
     a = listener()
     hears(a, suspect("c", by="b"), now=1.0)
@@ -415,7 +415,7 @@ def test_a_newer_suspicion_restarts_the_timeout() -> None:
     assert peace(a, 40.0) == [(33.0, MemberFailed(node("c", 3, DEAD), "a", why))]
 
 
-def test_an_alive_between_two_suspicions_clears_nobody() -> None:
+def test_an_alive_message_between_two_suspicions_does_not_clear_the_suspect() -> None:
     """The highest incarnation seen is kept while suspect."""
     a = listener()
     hears(a, suspect("c", 1, by="b"), suspect("c", 5, by="d"), now=1.0)
@@ -435,7 +435,7 @@ def test_a_record_without_versions_keeps_the_known_versions(incarnation: int) ->
     assert (known.incarnation, known.versions) == (incarnation, VERSIONS)
 
 
-def test_a_member_of_whom_no_versions_are_known_ends_no_exchange() -> None:
+def test_a_member_with_unknown_versions_does_not_abort_a_push_pull() -> None:
     a = listener()
     hears(a, alive("x", versions=b""), now=1.0)
 

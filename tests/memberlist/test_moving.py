@@ -96,7 +96,7 @@ def test_a_name_does_not_move_when_its_old_address_answers() -> None:
     assert timeline(a, 10.0) == []
 
 
-def test_what_an_outdated_claim_leads_to_gets_none_of_our_records() -> None:
+def test_the_address_in_an_outdated_claim_receives_no_member_records() -> None:
     a = settled()
     number = asks(a, alive("c", 6, at=ELSEWHERE), now=1.0)
     ack_from(a, "c", number, now=1.2)
@@ -164,7 +164,7 @@ def test_a_member_restarted_elsewhere_is_sent_the_incarnation_to_exceed() -> Non
     assert timeline(a, 4.0)[1:] == [(3.1, MemberUpdated(c.node, node("c", 5)))]
 
 
-def test_a_stale_record_of_an_old_address_moves_nobody() -> None:
+def test_a_stale_record_with_an_old_address_does_not_move_the_member() -> None:
     a = settled()
     number = asks(a, alive("c", 4, at=ELSEWHERE), source="b", now=1.0)
 
@@ -326,7 +326,7 @@ def our_name_elsewhere(a: Memberlist, incarnation: int, *, now: float) -> int:
     return number
 
 
-def test_another_process_with_our_name_is_a_conflict_and_not_refuted() -> None:
+def test_another_process_with_the_local_name_is_a_conflict_and_is_not_refuted() -> None:
     a = settled()
     number = our_name_elsewhere(a, 3, now=1.0)
 
@@ -338,7 +338,7 @@ def test_another_process_with_our_name_is_a_conflict_and_not_refuted() -> None:
     assert hears(a, alive("a", 9, at=ELSEWHERE), now=20.0) == []
 
 
-def test_our_own_past_at_another_address_is_outranked() -> None:
+def test_an_old_local_record_at_another_address_is_superseded() -> None:
     a = settled()
     our_name_elsewhere(a, 3, now=1.0)
 
@@ -349,7 +349,7 @@ def test_our_own_past_at_another_address_is_outranked() -> None:
     ]
 
 
-def test_our_past_that_we_outrank_already_is_asked_for_but_not_refuted() -> None:
+def test_a_superseded_local_record_is_probed_but_not_refuted() -> None:
     a = settled(options={"incarnation": 7})
     our_name_elsewhere(a, 3, now=1.0)
 
@@ -357,7 +357,7 @@ def test_our_past_that_we_outrank_already_is_asked_for_but_not_refuted() -> None
     assert a.incarnation == 8
 
 
-def test_another_process_with_our_name_is_noticed_however_new_our_record_is() -> None:
+def test_a_conflict_over_the_local_name_is_detected_at_any_incarnation() -> None:
     a = settled(options={"incarnation": 7})
     number = our_name_elsewhere(a, 3, now=1.0)
 

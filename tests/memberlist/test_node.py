@@ -35,7 +35,7 @@ def test_records_are_equal_if_every_field_is() -> None:
         assert other != GO1
 
 
-def test_a_replaced_record_keeps_who_it_is() -> None:
+def test_a_replaced_record_keeps_its_identity() -> None:
     dead = GO1.replaced(state=DEAD, incarnation=9)
 
     assert dead == Node("go1", ("10.0.0.1", 7946), b"role", VERSIONS, 9, DEAD)

@@ -63,7 +63,7 @@ def test_only_the_two_hottest_outputs_are_not_frozen() -> None:
     assert soft == [SendDatagram, PingCompleted]
 
 
-def test_evidence_says_who_when_and_how_healthy_we_were() -> None:
+def test_evidence_records_the_reporters_the_time_and_local_health() -> None:
     found = evidence("a", "b", "c", since=1.0, timeout=2.0, health=3)
 
     assert (found.suspected_by, found.confirmed_by) == ("a", ("b", "c"))

@@ -76,7 +76,7 @@ def test_an_ack_answers_the_ping_of_its_period_only() -> None:
     assert len(drain(a)) > 0
 
 
-def test_without_an_ack_k_members_are_asked_to_ping_in_our_place() -> None:
+def test_without_an_ack_k_members_are_asked_to_ping_indirectly() -> None:
     """SWIM 3.1: "Mi selects k members at random and sends each a ping-req(Mj) message"."""
     a = machine("a", knows="bcdefgh", indirect_checks=3)
     probe = next_probe(a)
@@ -150,7 +150,7 @@ def test_an_update_is_piggybacked_lambda_log_n_times(n: int) -> None:
     assert told == retransmit_limit(4, n) == 4 * math.ceil(math.log10(n + 1))
 
 
-def test_what_was_gossiped_less_is_preferred() -> None:
+def test_less_gossiped_updates_are_preferred() -> None:
     """SWIM 4.1: "elements [...] gossiped fewer number of times are preferred"."""
     small = [alive(f"n{number}", 1, meta=bytes(200)) for number in range(1, 4)]
     a = machine("a", knows="bc", datagram_size=600)

@@ -110,7 +110,7 @@ def test_a_running_member_refutes_a_claim_that_it_left() -> None:
     "other",
     [alive("a", 2), alive("a", 1, meta=b"x"), alive("a", 1, versions=bytes([1, 4, 2, 0, 0, 0]))],
 )
-def test_we_correct_who_holds_us_for_other_than_we_are(other: Node) -> None:
+def test_a_wrong_claim_about_the_local_member_is_refuted(other: Node) -> None:
     a = listener()
     corrected = alive("a", other.incarnation + 1)
 
@@ -122,7 +122,7 @@ def test_we_correct_who_holds_us_for_other_than_we_are(other: Node) -> None:
     assert a.node == corrected
 
 
-def test_what_is_said_rightly_or_is_out_of_date_needs_no_answer() -> None:
+def test_a_correct_or_outdated_claim_is_not_refuted() -> None:
     a = listener()
     hears(a, suspect("a", 1, by="c"), now=1.0)
     tell_all(a, 1.0)
@@ -143,7 +143,7 @@ def test_a_leaving_member_refutes_nothing() -> None:
 # --- incarnations are safe -------------------------------------------------------------------
 
 
-def test_a_new_life_begins_above_the_remembered_incarnation() -> None:
+def test_a_restart_begins_above_the_stored_incarnation() -> None:
     assert listener().incarnation == 1
     assert listener(options={"incarnation": 41}).incarnation == 42
 
@@ -211,7 +211,7 @@ def test_a_claim_below_the_top_can_be_refuted_at_it() -> None:
     assert hears(a, c.node, source="c", now=2.0) == [MemberRefuted(alive("c", TOP), 1.0)]
 
 
-def test_our_incarnation_stays_at_the_top() -> None:
+def test_the_local_incarnation_saturates_at_the_maximum() -> None:
     a = listener(options={"incarnation": TOP - 1})
 
     assert hears(a, suspect("a", TOP, by="b"), now=1.0) == [
@@ -276,7 +276,7 @@ def test_a_merge_alone_never_marks_a_member_dead() -> None:
     ]
 
 
-def test_only_the_living_become_known_by_a_merge() -> None:
+def test_a_merge_adds_only_live_members() -> None:
     a = listener()
 
     assert merged(a, node("e", 3), node("f", 1, DEAD), node("g", 1, LEFT)) == [
@@ -295,7 +295,7 @@ def test_a_merge_brings_what_is_newer_and_nothing_else() -> None:
 @pytest.mark.parametrize(
     ("held", "word"), [(SUSPECT, "suspect"), (DEAD, "dead"), (LEFT, "dead"), (ALIVE, "alive")]
 )
-def test_what_a_peer_holds_against_us_is_refuted(held: NodeState, word: str) -> None:
+def test_a_peers_state_that_accuses_the_local_member_is_refuted(held: NodeState, word: str) -> None:
     a = listener()
 
     assert merged(a, node("a", 3, held)) == [
@@ -306,7 +306,7 @@ def test_what_a_peer_holds_against_us_is_refuted(held: NodeState, word: str) -> 
 
 
 @pytest.mark.parametrize("record", [node("a", 0, DEAD), node("a", 1)])
-def test_what_a_peer_holds_of_us_rightly_or_out_of_date_is_ignored(record: Node) -> None:
+def test_a_correct_or_outdated_local_record_in_a_peers_state_is_ignored(record: Node) -> None:
     a = listener()
 
     assert merged(a, record) == []

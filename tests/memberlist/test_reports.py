@@ -67,7 +67,7 @@ def announcing_nowhere(birth: Birth) -> Memberlist:
     return make_memberlist(evolve(birth, address=NOWHERE) if birth.name == "n3" else birth)
 
 
-def test_a_member_that_nobody_reaches_at_its_address_is_notified() -> None:
+def test_a_member_that_is_unreachable_at_its_address_is_notified() -> None:
     cluster = Cluster(announcing_nowhere, seed=1, check=False)
     for name in ("n1", "n2", "n3", "n4"):
         cluster.add(name)
@@ -157,7 +157,7 @@ def addresses_of(name: str, cluster: Cluster) -> set[Any]:
     return {machine.member(name).address for machine in cluster.machines.values()}
 
 
-def test_our_record_from_before_a_move_is_ended_and_not_disputed() -> None:
+def test_the_local_record_from_before_a_move_is_marked_as_left() -> None:
     a = machine("a", knows="b")
     before = a.node
     a.update_address(ELSEWHERE, 1.0)

@@ -92,7 +92,7 @@ def test_a_member_shares_what_it_learned_when_its_next_exchange_is_due() -> None
 
 
 @pytest.mark.slow
-def test_more_names_than_two_bytes_can_tell_apart() -> None:
+def test_shared_names_support_more_than_65536_entries() -> None:
     directory = Directory({str(number): node("n") for number in range(1 << 16)})
     names = SharedNames(directory)
 

@@ -111,7 +111,7 @@ def refusal(data: bytes, **changes: Any) -> list[Any]:
         ),
     ],
 )
-def test_what_cannot_be_served_is_answered_with_its_reason(
+def test_an_invalid_request_gets_an_error_response_with_the_reason(
     data: bytes, changes: dict[str, Any], reason: str, detail: str | None
 ) -> None:
     words, closing, event = refusal(data, **changes)
@@ -168,7 +168,7 @@ def test_a_served_stream_has_the_stream_timeout_and_not_a_moment_more() -> None:
     ]
 
 
-def test_streams_above_the_limit_are_closed_at_once_and_counted() -> None:
+def test_streams_above_the_limit_are_closed_immediately_and_counted() -> None:
     a = machine("a", streams_max=2)
 
     assert [accepts(a, name, now=1.0) for name in "bcd"] == [1, 3, 5]
@@ -285,7 +285,7 @@ def test_an_answer_before_the_report_of_opening_counts() -> None:
     ]
 
 
-def test_what_comes_after_the_message_is_ignored() -> None:
+def test_data_after_the_message_is_ignored() -> None:
     a = machine("a")
     accepts(a, now=1.0)
 

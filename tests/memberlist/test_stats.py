@@ -44,7 +44,7 @@ def busy() -> Memberlist:
     return a
 
 
-def test_they_begin_at_nothing() -> None:
+def test_counters_start_at_zero() -> None:
     assert not any(attrs.astuple(Stats()))
     assert counted(machine("a", fresh=True)) == {}
 
@@ -85,7 +85,7 @@ def test_each_thing_is_counted_under_its_name() -> None:
     } <= set(counted(busy()))
 
 
-def test_they_only_grow() -> None:
+def test_counters_never_decrease() -> None:
     a = machine("a", knows="bcd", stream_pings=True)
     before = attrs.asdict(a.stats)
     for number in range(60):

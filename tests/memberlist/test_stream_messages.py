@@ -202,7 +202,7 @@ def test_peers_too_old_for_stream_pings_get_none() -> None:
 
 
 @pytest.mark.parametrize("name", ["a", ""])
-def test_a_stream_ping_for_us_or_for_anybody_is_answered(name: str) -> None:
+def test_a_stream_ping_for_the_local_name_or_without_a_name_is_acked(name: str) -> None:
     a = machine("a")
     stream = accepts(a, now=1.0)
 
@@ -211,7 +211,7 @@ def test_a_stream_ping_for_us_or_for_anybody_is_answered(name: str) -> None:
     assert speech(a) == [Said(1, Ack(77)), CloseStream(1)]
 
 
-def test_a_stream_ping_for_somebody_else_is_not_answered() -> None:
+def test_a_stream_ping_for_another_name_is_not_acked() -> None:
     a = machine("a")
     stream = accepts(a, now=1.0)
 

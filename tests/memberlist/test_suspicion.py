@@ -149,7 +149,7 @@ def test_each_new_voice_brings_the_deadline_nearer() -> None:
 
 
 @pytest.mark.parametrize("name", ["b", "c"])
-def test_the_originator_and_who_confirmed_already_say_nothing_new(name: str) -> None:
+def test_the_originator_and_repeated_confirmers_do_not_shorten_the_timeout(name: str) -> None:
     running = suspicion()
     running.confirm("c")
 

@@ -51,7 +51,7 @@ def test_equal_deadlines_fire_in_the_order_of_arming() -> None:
     assert fire(timers, 1.0) == ["first", "second", "third"]
 
 
-def test_a_timer_is_due_on_the_dot_and_not_before() -> None:
+def test_a_timer_fires_exactly_at_its_deadline_and_not_before() -> None:
     timers = Timers()
     timers.arm(1.0, note, "due")
 
@@ -70,7 +70,7 @@ def test_the_action_comes_with_its_argument() -> None:
     assert words == ["word"]
 
 
-def test_what_an_action_arms_for_now_is_done_at_once_and_what_is_later_is_not() -> None:
+def test_a_timer_set_by_an_action_fires_in_the_same_pass_only_if_it_is_due() -> None:
     timers = Timers()
 
     def arm_others(_: object) -> None:

@@ -11,7 +11,7 @@ from tests.nemesis.run import run
 
 
 @pytest.mark.interop
-def test_no_fault_makes_our_zookeeper_forget_contradict_itself_or_lock_twice() -> None:
+def test_shoal_zookeeper_stays_durable_consistent_and_exclusive_under_faults() -> None:
     if reason := missing():
         pytest.skip(reason)
     _, history = run(["halves", "power", "stall", "demote"], 1, kind="zookeeper", tag="shoal-zk")

@@ -224,7 +224,7 @@ def test_not_leader_names_the_leader() -> None:
         servers["b"].propose(b"x", servers.now)
 
 
-def test_what_is_put_out_can_be_matched_by_position() -> None:
+def test_outputs_support_positional_pattern_matching() -> None:
     message, entries = TimeoutNow("a", "b", 1), Entries(1, (), ())
 
     match SendMessage(message):

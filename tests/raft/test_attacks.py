@@ -186,7 +186,7 @@ def test_only_the_leader_can_hand_over() -> None:
     assert (server.role, server.leader) == (Role.FOLLOWER, "b")
 
 
-def test_a_heartbeat_that_contradicts_itself_bars_nobody_from_voting() -> None:
+def test_an_inconsistent_heartbeat_does_not_bar_the_follower_from_voting() -> None:
     server = machine()
     drain(server)
 
@@ -283,7 +283,7 @@ def test_a_log_without_any_configuration_can_be_compacted() -> None:
     assert server.snapshot.configuration == Configuration()
 
 
-def test_stepping_down_asleep_tells_that_sleep_has_ended() -> None:
+def test_stepping_down_while_quiescent_reports_the_end_of_quiescence() -> None:
     servers = Servers("a", config=Config(quiescence=True))
     server = servers.elect("a")
     assert server.quiesce(servers.now)

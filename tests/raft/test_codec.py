@@ -170,7 +170,7 @@ def test_the_numbers_of_kinds_and_reasons_are_fixed() -> None:
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
-def test_what_a_later_release_appends_is_ignored(message: Message) -> None:
+def test_fields_appended_by_a_later_release_are_ignored(message: Message) -> None:
     appended = [*elements_of(message), {"hint": [1, 2]}, None]
 
     assert decode(msgpack.packb(appended)) == message
@@ -375,7 +375,7 @@ def peak_of(data: bytes) -> int:
         b"\xc6\xff\xff\xff\xff",
     ],
 )
-def test_what_a_header_claims_takes_no_memory_until_it_is_there(data: bytes) -> None:
+def test_a_claimed_length_allocates_no_memory_before_the_data_arrives(data: bytes) -> None:
     assert peak_of(data) < 2_000_000
 
 

@@ -69,7 +69,7 @@ def test_a_witness_gets_terms_and_configurations_but_no_payloads() -> None:
     assert list(bare.commands()) == []
 
 
-def test_a_witness_is_told_the_context_of_a_configuration() -> None:
+def test_a_witness_receives_the_context_of_a_configuration() -> None:
     change = Entry(1, 1, b"why", EntryKind.CONFIGURATION, voters("a"))
 
     assert list(Entries.of([change]).without_payloads()) == [change]

@@ -74,7 +74,7 @@ def test_initial_voters_agree_on_the_id_and_a_single_server_generates_a_new_one(
     assert len({bootstrapped(voters("a"), now=now)["a"].cluster_id for now in (1.0, 2.0)}) == 2
 
 
-def test_a_new_server_belongs_to_the_first_leader_that_it_hears():
+def test_a_new_server_adopts_the_cluster_id_of_the_first_leader():
     server = Servers().start("c", Stored())
 
     server.receive(Heartbeat("c", "a", 2, cluster_id="blue"), 100.0)

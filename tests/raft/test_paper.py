@@ -247,7 +247,7 @@ def test_5_3_a_leader_appends_a_command_and_sends_it_to_everyone() -> None:
     assert [entry.payload for entry in expected] == [b"x"]
 
 
-def test_5_3_a_leader_commits_and_tells_once_a_majority_has_the_entry() -> None:
+def test_5_3_a_leader_commits_and_announces_an_entry_once_a_majority_has_it() -> None:
     server = elected()
     log_id = server.propose(b"x", 0.0)
     persist_all(server)
@@ -393,7 +393,7 @@ def test_5_3_figure_7_a_leader_makes_every_followers_log_its_own(terms: tuple[in
 # --- 5.4 safety
 
 
-def test_5_4_1_a_candidate_tells_how_far_its_log_is() -> None:
+def test_5_4_1_a_vote_request_contains_the_last_log_index_and_term() -> None:
     server = candidate(terms=[1, 2], term=2)
     server.campaign(0.0)
 

@@ -91,7 +91,7 @@ def test_another_leadership_starts_over(later: dict[str, str | int]) -> None:
     assert catch_up.observe(status(20, 20, **later), 3.5) is Readiness.READY  # type: ignore[arg-type]
 
 
-def test_a_learner_that_is_not_heard_is_said_to_be_silent() -> None:
+def test_an_unresponsive_learner_is_reported_as_silent() -> None:
     catch_up = CatchUp("n2", TIMEOUT)
 
     assert catch_up.observe(status(9, 9, silent=0.9), 5.0) is Readiness.READY

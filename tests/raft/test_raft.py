@@ -68,7 +68,7 @@ def test_a_cluster_is_bootstrapped_by_one_of_its_voters() -> None:
     assert servers.leaders() == ["a"]
 
 
-def test_a_cluster_is_bootstrapped_by_all_of_its_voters_alike() -> None:
+def test_all_voters_may_bootstrap_the_same_cluster() -> None:
     servers = Servers(*THREE, configuration=voters("x", "y"))
     for name in THREE:
         servers[name].bootstrap(voters(*THREE), servers.now)
@@ -262,7 +262,7 @@ def test_there_is_no_other_leader_in_a_leaders_term(kind: type) -> None:
     assert servers.leaders() == ["a"]
 
 
-def test_a_server_knows_when_it_last_heard_of_its_leader() -> None:
+def test_a_server_records_its_last_contact_with_the_leader() -> None:
     server = machine("a")
 
     server.receive(Heartbeat("a", "b", 2), 3.5)
@@ -413,7 +413,7 @@ def test_a_large_batch_is_handed_out_in_parts() -> None:
     assert sizes[-3:] == [4, 4, 2]
 
 
-def test_the_driver_of_a_follower_may_tell_of_peers_too() -> None:
+def test_peer_status_reports_are_harmless_on_a_follower() -> None:
     server = machine("a")
 
     server.unreachable("b", 0.0)

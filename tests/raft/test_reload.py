@@ -49,7 +49,7 @@ def appends(made: Raft, to: str) -> list[AppendEntries]:
         ({"lease_reads": True}, {"lease_reads": False}, "lease_reads"),
     ],
 )
-def test_what_needs_a_restart_is_refused_and_changes_nothing(
+def test_a_setting_that_needs_a_restart_is_rejected_and_changes_nothing(
     before: dict[str, Any], changes: dict[str, Any], field: str
 ) -> None:
     config = Config(**before)
@@ -89,7 +89,7 @@ def test_a_follower_waits_for_a_time_of_the_new_range_from_when_it_began_to_wait
     assert 10.0 <= after < 20.0
 
 
-def test_a_follower_that_has_waited_long_enough_campaigns_at_once() -> None:
+def test_a_follower_past_the_new_timeout_campaigns_immediately() -> None:
     server = machine(config=Config(election_timeout=10.0))
 
     server.reload(Config(election_timeout=1.0), 5.0)
@@ -162,7 +162,7 @@ def test_a_sleeping_group_sleeps_on() -> None:
 # --- windows
 
 
-def test_a_wider_window_is_used_at_once() -> None:
+def test_a_wider_window_takes_effect_immediately() -> None:
     server = leader(attrs.evolve(PLAIN, inflight_messages_max=1))
     for payload in (b"x", b"y"):
         server.propose(payload, 0.0)

@@ -75,7 +75,7 @@ def test_a_first_election_needs_no_wait() -> None:
 # --- membership
 
 
-def test_a_new_member_that_is_silent_does_not_depose_the_leader_at_once() -> None:
+def test_a_silent_new_member_does_not_depose_the_leader_immediately() -> None:
     """etcd-io/raft TestAddNodeCheckQuorum: it counts as active when it is added."""
     servers = led("a", configuration=Configuration(voters=["a"]))
     servers.advance(5.5)  # the quorum is looked at each second: next in half a one
@@ -218,7 +218,7 @@ def test_a_transfer_that_was_given_up_does_not_hold_up_the_next_leadership() -> 
 
 
 @pytest.mark.parametrize("kind", ["acknowledgement", "rejection"])
-def test_what_is_said_in_a_term_to_come_ends_a_leadership(kind: str) -> None:
+def test_a_response_with_a_later_term_ends_leadership(kind: str) -> None:
     """etcd-io/raft TestDisruptiveFollower: a response alone reveals a later term."""
     server = machine(terms=[1])
     server.campaign(0.0)

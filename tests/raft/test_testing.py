@@ -189,7 +189,7 @@ def test_a_crashed_server_comes_back_with_what_its_disk_has() -> None:
 
 
 @pytest.mark.slow
-def test_what_was_not_synced_may_be_lost_in_a_crash() -> None:
+def test_unsynced_writes_may_be_lost_in_a_crash() -> None:
     left = set()
     for seed in range(20):
         cluster = Cluster(seed=seed)
@@ -291,7 +291,7 @@ def test_a_paused_server_continues_where_it_was() -> None:
     assert not cluster.is_paused(name)
 
 
-def test_a_server_that_is_paused_while_its_disk_syncs_hears_of_it_later() -> None:
+def test_a_server_paused_during_a_sync_is_notified_after_it_resumes() -> None:
     cluster = founded()
     name = follower(cluster)
     cluster.set_sync(name, (0.2, 0.2))
@@ -306,7 +306,7 @@ def test_a_server_that_is_paused_while_its_disk_syncs_hears_of_it_later() -> Non
     assert cluster.agreed()
 
 
-def test_a_busy_process_sends_later_and_more_at_once() -> None:
+def test_a_busy_process_sends_later_and_in_larger_batches() -> None:
     def run(poll_delay: float) -> tuple[int, bool]:
         cluster = founded(poll_delay=poll_delay)
         before = cluster.messages
@@ -547,7 +547,7 @@ class Composite:
         return getattr(self.raft, name)
 
 
-def test_a_composite_is_run_like_a_server() -> None:
+def test_a_wrapping_state_machine_runs_like_a_server() -> None:
     cluster = founded(make=Composite, view=lambda machine: machine.raft)
 
     (log_id,) = cluster.propose(b"x")

@@ -128,7 +128,7 @@ def test_an_invalid_expression_matches_no_member() -> None:
     assert [out.reason for out in only(drain(a), PayloadRejected)] == ["bad-filter"]
 
 
-def test_an_ack_goes_straight_to_who_asked() -> None:
+def test_an_ack_goes_directly_to_the_originator() -> None:
     a = machine("a", knows="b")
     load = query(flags=1)
 
@@ -269,7 +269,7 @@ def test_no_response_is_relayed_in_a_cluster_too_small_for_the_relay_factor() ->
     assert [out.to for out in only(drain(a), Sent)] == ["b"]
 
 
-def test_only_living_members_that_are_able_to_pass_on() -> None:
+def test_only_live_members_that_support_relaying_are_relays() -> None:
     a = machine("a", knows="bcd")
     joins(a, "e", versions=OLD_VERSIONS)
     joins(a, "f", versions=b"")
@@ -304,7 +304,7 @@ def test_an_answer_is_passed_on_to_a_known_member() -> None:
     assert a.stats.relayed == 1
 
 
-def test_old_members_do_not_name_whom_they_mean() -> None:
+def test_a_relay_from_an_old_member_has_no_destination_name() -> None:
     a = machine("a", knows="bc")
     response = answer(query(), "c", b"fine")
 
@@ -313,7 +313,7 @@ def test_old_members_do_not_name_whom_they_mean() -> None:
     assert drain(a) == [Sent("b", response)]
 
 
-def test_an_answer_for_us_is_taken() -> None:
+def test_a_relayed_response_for_the_local_member_is_accepted() -> None:
     a = machine("a", knows="bc")
     a.query("load", b"", 0.0, nodes=["b", "c"])
     ours = only(drain(a), Told)[0].message

@@ -63,7 +63,7 @@ def test_the_filters_of_one_query_share_their_steps() -> None:
     assert [(each.reason, each.detail[:10]) for each in rejected] == [("bad-filter", "too-costly")]
 
 
-def test_a_members_tags_can_not_stop_our_query() -> None:
+def test_a_members_tags_cannot_block_a_local_query() -> None:
     a = machine("a")
     joins(a, "b", role=LONGEST)
     joins(a, "c", role="b!")
@@ -74,7 +74,7 @@ def test_a_members_tags_can_not_stop_our_query() -> None:
     assert [sent.to for sent in only(drain(a), Sent)] == ["c"]
 
 
-def test_what_all_would_refuse_is_not_asked() -> None:
+def test_a_query_that_every_member_would_reject_is_not_sent() -> None:
     half = "a{0,999}b{0,999}"
 
     assert encode_filters((), {"role": half})
@@ -132,7 +132,7 @@ def test_a_state_full_of_absurd_times_is_one_rejection() -> None:
         assert [each.reason for each in drain(a)] == ["ltime-too-far"]
 
 
-def test_a_full_table_does_not_forget_ourselves_while_we_leave() -> None:
+def test_a_full_table_keeps_the_local_member_while_it_leaves() -> None:
     a = machine("a", knows="b", members_max=2)
     a.leave(0.0)
     wait(a, 5.0)

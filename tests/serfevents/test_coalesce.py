@@ -26,7 +26,7 @@ def test_the_newest_change_of_each_member_is_kept() -> None:
     assert changes.flush() == []
 
 
-def test_what_was_reported_last_is_not_reported_again_but_updates_are() -> None:
+def test_repeated_changes_are_suppressed_except_for_updates() -> None:
     changes = MemberChanges()
 
     def flushed(change: Change) -> list[MembersChanged]:

@@ -48,7 +48,7 @@ def votes(made: SerfEvents, question: Query, *known: tuple[str, Address]) -> Non
         hears(made, answer(question, name, payload), now=0.1)
 
 
-def test_a_clash_over_our_name_is_put_to_the_vote() -> None:
+def test_a_conflict_over_the_local_name_starts_a_vote() -> None:
     a = machine("a", knows="b")
 
     a.name_conflict("a", OTHER, 0.0)
@@ -198,7 +198,7 @@ def test_a_vote_that_is_lost_ends_all_queries_once() -> None:
 # --- voting ----------------------------------------------------------------------------------
 
 
-def test_we_say_where_we_know_a_name() -> None:
+def test_a_conflict_query_gets_the_known_address_of_the_name() -> None:
     a = machine("a")
     a.member_joined("c", address("c"), b"web", VERSIONS, 0.0)
     drain(a)
@@ -222,7 +222,7 @@ def test_a_member_without_versions_is_reported_with_zeros() -> None:
     assert decode_conflict_response(sent.message.payload).versions == bytes(6)
 
 
-def test_we_say_that_we_do_not_know_a_name() -> None:
+def test_a_conflict_query_for_an_unknown_name_gets_an_empty_response() -> None:
     a = machine("a", knows="b")
 
     hears(a, query("_serf_conflict", payload=b"z"))

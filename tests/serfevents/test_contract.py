@@ -278,7 +278,7 @@ def test_the_contract_holds_with_coalescing_and_snapshots(log: list[Call]) -> No
 
 @at_most(20)
 @given(logs(received, memberlist, reports, commands, commands, size_max=20, step_max=2.0))
-def test_it_obeys_the_contract_with_keys_and_a_past(log: list[Call]) -> None:
+def test_the_state_machine_obeys_the_contract_with_keys_and_restored_state(log: list[Call]) -> None:
     battery(keyed=True).check(log)
 
 

@@ -39,7 +39,7 @@ def test_broadcasts_are_numbered_and_counted_by_kind_until_reported() -> None:
     a.check_invariants()
 
 
-def test_a_full_queue_refuses_our_own_and_drops_what_others_said() -> None:
+def test_a_full_queue_rejects_local_messages_and_drops_forwarded_ones() -> None:
     a = core(queue_depth_max=1)
     a.pass_on(Kind.QUERY, b"x")
 
@@ -95,7 +95,7 @@ def test_moved_clocks_are_remembered_together_after_a_while() -> None:
     assert a.timers.next() is None
 
 
-def test_clocks_can_be_remembered_at_once() -> None:
+def test_clocks_can_be_persisted_immediately() -> None:
     a = core(snapshot=True)
     a.witness(a.clock, 5, None)
 

@@ -6,7 +6,7 @@ from serfevents import DecodeError, InvalidExpression
 from serfevents.filters import MEMO_SIZE_MAX, compile_filters, encode_filters, matches
 
 
-def test_without_filters_everybody_is_concerned() -> None:
+def test_a_query_without_filters_matches_every_member() -> None:
     assert encode_filters((), {}) == ()
     assert matches((), "a", {})
 
@@ -31,7 +31,7 @@ def test_a_long_filter_works_as_well() -> None:
     assert not matches(encode_filters(many, {}), "a", {})
 
 
-def test_an_expression_that_is_none_is_refused_by_who_asks() -> None:
+def test_an_invalid_expression_is_rejected_by_the_originator() -> None:
     with pytest.raises(InvalidExpression):
         encode_filters((), {"role": "("})
 

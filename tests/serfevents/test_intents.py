@@ -115,7 +115,7 @@ def test_a_newer_intent_takes_the_place_of_an_older_one_that_waits() -> None:
     assert keys == ["intent:b", "intent:b"]
 
 
-def test_a_failed_member_of_whom_a_leave_is_declared_has_left() -> None:
+def test_a_leave_intent_marks_a_failed_member_as_left() -> None:
     a = machine(knows="b")
     a.member_failed("b", 1.0)
     drain(a)
@@ -135,7 +135,7 @@ def test_a_leave_intent_about_ourselves_is_refuted() -> None:
     assert a.stats.refutations == 1
 
 
-def test_our_refutation_is_not_undone_by_its_echo() -> None:
+def test_a_refutation_is_not_undone_by_its_echo() -> None:
     a = machine(knows="b")
     hears(a, leave("a", 9))
     drain(a)
@@ -145,7 +145,7 @@ def test_our_refutation_is_not_undone_by_its_echo() -> None:
     assert drain(a) == []
 
 
-def test_a_join_intent_of_an_earlier_life_is_ours() -> None:
+def test_a_join_intent_from_before_a_restart_is_adopted() -> None:
     a = machine(knows="b")
 
     hears(a, join("a", 9))
@@ -218,7 +218,7 @@ def test_only_so_many_intents_about_unknown_members_are_kept() -> None:
 # --- our own intents -------------------------------------------------------------------------
 
 
-def test_a_join_that_reached_somebody_is_announced() -> None:
+def test_a_successful_join_is_announced() -> None:
     a = machine()
     a.join_begun(0.0)
 
@@ -240,7 +240,7 @@ def test_a_failed_member_is_forced_to_leave() -> None:
     assert drain(a) == [changed(Change.LEAVE, member("b", LEFT)), Told(leave("b", 1))]
 
 
-def test_a_living_member_that_is_forced_to_leave_is_leaving_only() -> None:
+def test_a_live_member_that_is_forced_to_leave_is_only_marked_as_leaving() -> None:
     a = machine(knows="b")
 
     a.force_leave("b", 2.0)
@@ -269,7 +269,7 @@ def test_force_leave_is_refused_while_too_many_intents_wait() -> None:
 
 
 @pytest.mark.parametrize("gone", ["member_failed", "member_left"])
-def test_a_member_that_is_gone_is_pruned_at_once(gone: str) -> None:
+def test_a_departed_member_is_pruned_immediately(gone: str) -> None:
     a = machine(knows="b")
     getattr(a, gone)("b", 1.0)
     drain(a)
@@ -380,7 +380,7 @@ def test_nothing_of_a_state_is_passed_on() -> None:
     assert (status(a, "b"), status(a, "c")) == (ALIVE, LEAVING)
 
 
-def test_our_state_lists_left_and_leaving_members() -> None:
+def test_the_local_state_lists_left_and_leaving_members() -> None:
     a = machine(knows="bcd")
     a.member_left("b", 0.0)
     hears(a, leave("c", 5))
@@ -391,7 +391,7 @@ def test_our_state_lists_left_and_leaving_members() -> None:
     assert told.status_ltimes == {"a": 0, "b": 0, "c": 5, "d": 0}
 
 
-def test_two_members_that_know_who_left_do_not_drive_its_time_up() -> None:
+def test_exchanging_a_left_member_does_not_inflate_its_lamport_time() -> None:
     a, b = machine("a", knows="c"), machine("b", knows="c")
     for each in (a, b):
         hears(each, leave("c", 5))
@@ -424,7 +424,7 @@ def test_a_member_leaving_in_a_merged_state_is_leaving_locally() -> None:
     assert status(a, "b") is LEAVING
 
 
-def test_that_we_left_is_refuted() -> None:
+def test_a_claim_that_the_local_member_left_is_refuted() -> None:
     a = machine(knows="b")
 
     merges(a, PushPull(ltime=3, status_ltimes={"a": 7}, left=("a",)))
@@ -432,7 +432,7 @@ def test_that_we_left_is_refuted() -> None:
     assert drain(a) == [Told(join("a", 9))]
 
 
-def test_an_intent_about_us_that_is_not_ours_is_refuted() -> None:
+def test_a_foreign_intent_about_the_local_member_is_refuted() -> None:
     a = machine(knows="b")
 
     merges(a, PushPull(status_ltimes={"a": 7}))

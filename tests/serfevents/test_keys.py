@@ -193,7 +193,7 @@ def test_all_members_are_asked_ourselves_included(command: str, name: str) -> No
     assert (effect.change.value, effect.key) == (name, NEW)
 
 
-def test_what_all_members_say_is_added_up() -> None:
+def test_responses_of_all_members_are_aggregated() -> None:
     a = keyed((NEW, OLD))
     operation = a.list_keys(0.0)
     ours = asked(a)

@@ -34,7 +34,7 @@ def test_the_clock_stops_at_its_maximum_where_serf_wraps_around() -> None:
 @given(
     st.lists(st.tuples(st.integers(0, 2), st.integers(0, 2), st.booleans()), max_size=40),
 )
-def test_what_happened_before_has_the_smaller_time(steps: list[tuple[int, int, bool]]) -> None:
+def test_an_earlier_event_has_a_smaller_lamport_time(steps: list[tuple[int, int, bool]]) -> None:
     """Clock condition (Lamport 1978): a -> b implies C(a) < C(b)."""
     clocks = [LamportClock(1) for _ in range(3)]
     # Each event: its time and the events that happened before it.

@@ -58,7 +58,7 @@ def test_a_member_of_old_describes_its_role_only() -> None:
     assert drain(a) == [changed(Change.JOIN, member("b", versions=OLD_VERSIONS, role="web"))]
 
 
-def test_what_memberlist_repeats_is_reported_once() -> None:
+def test_repeated_memberlist_events_are_reported_once() -> None:
     a = machine(knows="b")
 
     joins(a, "b")
@@ -175,7 +175,7 @@ def test_the_failed_and_the_left_are_forgotten_in_time() -> None:
     assert [each.name for each in a.members] == ["a", "d"]
 
 
-def test_we_do_not_forget_ourselves_when_we_have_left() -> None:
+def test_the_local_member_is_not_reaped_after_it_leaves() -> None:
     a = machine(reap_interval=0.1, tombstone_timeout=0.0, leave_propagate_delay=1.0)
     a.leave(0.0)
     a.membership_left(0.0)

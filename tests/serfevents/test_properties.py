@@ -179,7 +179,7 @@ def in_view(name: str, view: dict[str, tuple[Status, int]]) -> SerfEvents:
 
 @at_most(40)
 @given(st.lists(views, min_size=4, max_size=4), st.permutations(sorted(PAIRS)))
-def test_intents_converge_from_any_state_to_what_everybody_is(
+def test_intents_converge_from_any_state_to_the_true_statuses(
     given_views: list[dict[str, tuple[Status, int]]], pairs: list[tuple[str, str]]
 ) -> None:
     """All members are alive, and every initial view converges to that."""

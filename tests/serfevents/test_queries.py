@@ -68,7 +68,7 @@ def test_a_query_is_broadcast_and_asked_here_too() -> None:
     assert received.query != number
 
 
-def test_an_ack_of_ours_comes_at_once() -> None:
+def test_the_local_ack_is_reported_immediately() -> None:
     a = machine("a", knows="b")
 
     number = a.query("load", b"", 0.0, ack=True)
@@ -113,7 +113,7 @@ def test_a_query_that_is_not_broadcast_goes_to_those_concerned() -> None:
     assert sent.message.flags == 2
 
 
-def test_a_query_that_concerns_ourselves_is_not_sent_to_us() -> None:
+def test_a_query_that_matches_the_local_member_is_not_sent_to_it() -> None:
     a = machine("a", knows="bc")
 
     a.query("load", b"", 0.0, broadcast=False)
@@ -294,7 +294,7 @@ def test_an_answer_to_nothing_is_rejected() -> None:
     ]
 
 
-def test_an_ack_that_nobody_asked_for_is_rejected() -> None:
+def test_an_unrequested_ack_is_rejected() -> None:
     a = machine("a", knows="b")
     a.query("load", b"", 0.0)
     ours = asked(a)
@@ -360,7 +360,7 @@ def test_open_queries_finish_when_the_member_stops() -> None:
     assert only(drain(a), QueryFinished) == [QueryFinished(number, 2, 0, 0, False)]
 
 
-def test_our_own_answer_needs_no_network() -> None:
+def test_the_local_response_needs_no_network() -> None:
     a = machine("a")
     number = a.query("load", b"", 0.0, relay_factor=5)
 

@@ -153,7 +153,7 @@ def test_a_rotation_stops_at_the_failed_stage_and_another_member_can_resume_it(
     assert cluster.rings == {name: [NEW] for name in "abc"}
 
 
-def test_a_key_is_not_used_before_everybody_shows_it() -> None:
+def test_a_key_is_not_used_before_all_members_have_installed_it() -> None:
     cluster = Cluster()
     cluster.apply = lambda name, change, key: ""  # type: ignore[method-assign]
 
@@ -166,7 +166,7 @@ def test_a_key_is_not_used_before_everybody_shows_it() -> None:
     assert stopped.reason == "only 0/3 members report the new key as installed"
 
 
-def test_an_old_key_is_not_removed_while_somebody_uses_it() -> None:
+def test_an_old_key_is_not_removed_while_any_member_uses_it() -> None:
     cluster = Cluster()
     cluster.skipped = KeyChange.USE
 

@@ -347,7 +347,7 @@ def test_a_lone_member_leaves_the_membership_layer_immediately() -> None:
     assert drain(a)[-1] == Left()
 
 
-def test_our_leave_intent_is_not_refuted_by_its_echo_or_anybody() -> None:
+def test_the_local_leave_intent_is_never_refuted() -> None:
     a = machine("a", knows="b")
     a.leave(0.0)
     drain(a)
@@ -359,7 +359,7 @@ def test_our_leave_intent_is_not_refuted_by_its_echo_or_anybody() -> None:
     assert drain(a) == [Told(leave("a", 9))]
 
 
-def test_events_and_queries_go_on_while_it_leaves() -> None:
+def test_events_and_queries_continue_during_a_leave() -> None:
     a = machine("a", knows="b")
     a.leave(0.0)
     drain(a)

@@ -7,7 +7,7 @@ from serfevents.stats import count_name
 from tests.serfevents.vocabulary import ack, drain, event, hears, joins, machine, query
 
 
-def test_they_begin_at_nothing() -> None:
+def test_counters_start_at_zero() -> None:
     assert not any(attrs.asdict(Stats()).values())
 
 

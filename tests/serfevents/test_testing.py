@@ -99,7 +99,7 @@ def test_a_newer_broadcast_of_one_key_takes_the_place_of_the_older() -> None:
 
 
 @pytest.mark.slow
-def test_an_event_reaches_everybody_who_gossips() -> None:
+def test_an_event_reaches_every_gossiping_member() -> None:
     made = cluster(20)
 
     made.fire("n1", "deploy", b"v1")
@@ -164,7 +164,7 @@ def test_queries_are_asked_and_answered_through_the_medium() -> None:
     assert (first.expected, first.acks, first.responses) == (3, 3, 2)
 
 
-def test_an_answer_to_nobody_is_lost() -> None:
+def test_a_response_to_an_absent_member_is_lost() -> None:
     made = cluster(2)
     made.machine("n1").query("load", b"", 0.0, ack=True)
     made.crash("n1")
@@ -284,7 +284,7 @@ def test_a_report_for_an_ended_run_is_dropped() -> None:
     assert made.beliefs("n1") == {"n1": "alive"}
 
 
-def test_tags_reach_everybody_through_membership() -> None:
+def test_tags_reach_every_member_through_membership() -> None:
     made = cluster(2)
 
     made.call("n1", "set_tags", {"role": "web"})
@@ -356,7 +356,7 @@ def test_a_member_that_moved_is_not_found_where_it_was() -> None:
     assert made.machine("n1").member("n2").address == made.address("n2") == ("10.9.9.9", 7946)
 
 
-def test_a_leave_is_reported_to_everybody_and_a_rejoin_too() -> None:
+def test_a_leave_and_a_rejoin_are_reported_to_every_member() -> None:
     made = cluster(3)
     made.call("n3", "leave")
     made.run(10.0)
@@ -468,7 +468,7 @@ def test_a_snapshot_that_grows_too_large_is_compacted() -> None:
 # --- keys
 
 
-def test_keys_are_installed_used_and_removed_by_everybody() -> None:
+def test_keys_are_installed_used_and_removed_by_every_member() -> None:
     made = cluster(3, keys=[KEY])
 
     for method, key in (("install_key", OTHER), ("install_key", OTHER), ("use_key", OTHER),

@@ -78,7 +78,7 @@ def test_events_that_differ_in_time_name_or_payload_are_different_events() -> No
     assert not checks.delivered("a", (7, "deploy", b"v1"))
 
 
-def test_what_the_snapshot_had_is_not_reported_again() -> None:
+def test_events_covered_by_the_snapshot_are_not_reported_again() -> None:
     breaks(watching(recovered=Recovered(event_clock=5)), DEPLOY, "exactly-once")
 
 

@@ -132,7 +132,7 @@ def test_a_blocked_process_keeps_its_timers_while_packets_wait_both_ways() -> No
     made.check_delivery()
 
 
-def test_what_a_blocked_process_sends_waits_too() -> None:
+def test_outgoing_messages_of_a_blocked_process_are_also_delayed() -> None:
     made = cluster(2)
     made.pause("n1", timers=True)
     made.machine("n1").query("load", b"", 0.0, nodes=["n2"], broadcast=False)
@@ -146,7 +146,7 @@ def test_what_a_blocked_process_sends_waits_too() -> None:
     assert made.machine("n2").stats.queries == 1
 
 
-def test_what_waits_for_a_paused_member_has_a_bound() -> None:
+def test_the_queue_of_a_paused_member_is_bounded() -> None:
     made = cluster(2, buffer=2)
     made.pause("n2")
     for number in range(9):

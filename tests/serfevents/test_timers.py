@@ -49,7 +49,7 @@ def test_equal_deadlines_fire_in_the_order_of_arming() -> None:
     assert fire(timers, 1.0) == ["first", "second", "third"]
 
 
-def test_a_timer_is_due_on_the_dot_and_not_before() -> None:
+def test_a_timer_fires_exactly_at_its_deadline_and_not_before() -> None:
     timers = Timers()
     timers.arm(1.0, nothing, "due")
 

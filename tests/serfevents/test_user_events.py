@@ -71,7 +71,7 @@ def test_name_and_payload_are_limited_and_so_is_their_encoding() -> None:
     assert a.fire("n", bytes(60), 0.0) == 1
 
 
-def test_events_of_our_own_are_refused_while_too_many_wait() -> None:
+def test_local_events_are_rejected_while_the_queue_is_full() -> None:
     a = machine(queue_depth_max=1)
     a.fire("x", b"", 0.0)
 
@@ -126,7 +126,7 @@ def test_events_of_one_time_differ_by_name_or_payload() -> None:
     assert names == [("x", b""), ("y", b""), ("x", b"other")]
 
 
-def test_our_own_event_that_comes_back_is_a_repeat() -> None:
+def test_an_echo_of_a_local_event_is_a_duplicate() -> None:
     a = machine()
     a.fire("x", b"", 0.0)
     drain(a)
@@ -225,7 +225,7 @@ def test_coalesced_events_are_delivered_at_the_end_of_the_period_under_load() ->
     assert told == [(3.0, 31)]
 
 
-def test_an_event_that_must_not_be_coalesced_is_reported_at_once() -> None:
+def test_an_event_that_must_not_be_coalesced_is_reported_immediately() -> None:
     a = machine(**GATHERING)
 
     hears(a, event("x", 1), event("x", 2, coalesce=True))
@@ -242,7 +242,7 @@ def test_too_many_coalesced_events_are_reported_early() -> None:
     assert only(wait(a, 9.0), UserEventReceived) == []
 
 
-def test_what_was_coalesced_is_reported_at_the_end() -> None:
+def test_coalesced_events_are_flushed_at_shutdown() -> None:
     a = machine(**GATHERING)
     hears(a, event("x", 1, coalesce=True))
     drain(a)
@@ -270,7 +270,7 @@ def test_a_new_member_gets_old_events_in_order_with_their_flag() -> None:
     assert a.fire("new", b"", 0.0) == 8
 
 
-def test_what_is_known_is_not_replayed() -> None:
+def test_known_events_are_not_replayed() -> None:
     a = machine(event_buffer=4)
     hears(a, event("x", 9))
     drain(a)

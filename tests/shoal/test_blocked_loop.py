@@ -47,7 +47,7 @@ def test_a_lock_is_kept_while_its_holder_computes(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_a_holder_whose_loop_was_blocked_learns_at_once_that_its_lock_is_lost(
+def test_a_holder_whose_loop_was_blocked_learns_immediately_that_its_lock_is_lost(
     tmp_path: Path,
 ) -> None:
     with shoal.sync.Node("n1", directory=tmp_path, bind="127.0.0.1:0", profile=QUICK) as server:

@@ -96,7 +96,7 @@ def test_a_command_that_cannot_run_has_the_code_that_shells_have(word: str, code
 
 
 @pytest.mark.slow
-def test_a_command_reads_from_our_terminal() -> None:
+def test_a_command_reads_from_the_parents_terminal() -> None:
     script = (
         "import asyncio, os; from shoal.process.child_process import supervise;"
         "line = ['sh', '-c', 'read word; echo got $word; exit 5'];"

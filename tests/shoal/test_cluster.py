@@ -197,7 +197,7 @@ def test_a_pool_that_does_not_answer_gets_one_line_and_code_1(pool: Running[Memb
     assert keyless.stderr.count("\n") == 1
 
 
-def test_it_runs_as_a_module_and_from_anywhere(tmp_path: Path) -> None:
+def test_the_command_runs_as_a_module_from_any_directory(tmp_path: Path) -> None:
     root = SCRIPT.parent.parent
     as_module = [sys.executable, "-m", "examples.cluster", "--help"]
 

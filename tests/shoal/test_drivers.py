@@ -215,7 +215,7 @@ def test_written_data_is_sent_after_the_peer_half_closes(start: Start) -> None:
     one.wait_for("closed", 1)
 
 
-def test_a_machine_may_refuse_a_stream_at_once(start: Start) -> None:
+def test_a_machine_may_reject_a_stream_immediately(start: Start) -> None:
     one = start()
     react(one, lambda told: [CloseStream(1)] if told.what == "accepted" else [])
 

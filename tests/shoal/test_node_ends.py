@@ -234,7 +234,7 @@ def test_closing_while_connecting_leaves_no_connection() -> None:
     play(story)
 
 
-def test_a_connection_that_was_accepted_too_late_ends_at_once(tmp_path: Path) -> None:
+def test_a_connection_that_was_accepted_too_late_is_closed_immediately(tmp_path: Path) -> None:
     async def story() -> None:
         async with node("n1", tmp_path) as one:
             service = one.core._service
@@ -369,7 +369,7 @@ def test_a_wrong_argument_is_refused_before_anything_is_opened(
     assert not list(tmp_path.iterdir())
 
 
-def test_a_server_that_moves_just_when_we_connect_is_reached_all_the_same() -> None:
+def test_a_server_that_moves_during_the_connection_attempt_is_still_reached() -> None:
     async def story() -> None:
         greeted = asyncio.Event()
 

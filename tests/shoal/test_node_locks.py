@@ -15,7 +15,7 @@ from tests.shoal.test_node import node, play
 pytestmark = pytest.mark.real_time
 
 
-def test_a_lock_leaves_the_value_that_somebody_stored_under_its_key(tmp_path: Path) -> None:
+def test_a_lock_preserves_an_existing_value_under_its_key(tmp_path: Path) -> None:
     async def story() -> None:
         async with node("n1", tmp_path) as one:
             await one.put("config", b"precious")

@@ -206,5 +206,5 @@ def trace() -> list[Step]:
 
 
 @pytest.mark.slow
-def test_it_is_the_same_under_any_hash_seed() -> None:
+def test_the_trace_is_the_same_under_any_hash_seed() -> None:
     assert_same_under_hash_seeds(trace)

@@ -152,7 +152,7 @@ COMMANDS = st.sampled_from(LOG)
 @pytest.mark.slow
 @given(st.lists(st.tuples(COMMANDS, st.floats(0, 20)), max_size=12))
 @at_most(25)
-def test_it_obeys_the_contract(moments: list[tuple[Call, float]]) -> None:
+def test_the_agent_obeys_the_contract(moments: list[tuple[Call, float]]) -> None:
     log = [Call(each.method, each.args, now, each.options) for each, now in moments]
     BATTERY.check(log)
 
@@ -162,7 +162,7 @@ def trace() -> list[Step]:
 
 
 @pytest.mark.slow
-def test_it_is_the_same_under_any_hash_seed() -> None:
+def test_the_trace_is_the_same_under_any_hash_seed() -> None:
     assert_same_under_hash_seeds(trace)
 
 

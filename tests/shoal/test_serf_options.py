@@ -261,7 +261,7 @@ def test_flags_may_have_space_around_their_parts() -> None:
     )
 
 
-def test_our_own_name_is_validated_only_if_that_is_wanted(tmp_path: Path) -> None:
+def test_the_local_name_is_validated_only_if_validation_is_enabled(tmp_path: Path) -> None:
     file = tmp_path / "x.json"
     file.write_text(json.dumps({"validate_node_names": True}))
 

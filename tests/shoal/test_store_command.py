@@ -170,9 +170,7 @@ def test_keys_with_a_prefix_are_listed_in_a_table(at: list[str], capsys: Capture
     assert capsys.readouterr().out == "deleted 2 keys\n"
 
 
-def test_a_key_that_somebody_else_has_changed_is_left_alone(
-    at: list[str], capsys: Captured
-) -> None:
+def test_a_concurrently_modified_key_is_not_overwritten(at: list[str], capsys: Captured) -> None:
     assert main(["kv", "put", "config", "v1", "--if-revision", "0", *at]) == 0
     revision = capsys.readouterr().out.split()[1]
 

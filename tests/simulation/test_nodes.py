@@ -141,7 +141,7 @@ def test_every_server_may_lose_its_disk_one_after_the_other() -> None:
 
 
 @pytest.mark.slow
-def test_two_of_five_servers_may_lose_their_disks_at_once() -> None:
+def test_two_of_five_servers_may_lose_their_disks_simultaneously() -> None:
     names = ("n1", "n2", "n3", "n4", "n5")
     nodes = founded(*names)
 

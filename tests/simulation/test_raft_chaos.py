@@ -21,7 +21,7 @@ pytestmark = pytest.mark.simulation
 
 
 @pytest.mark.parametrize("theme", sorted(THEMES))
-def test_whatever_happens_raft_is_safe_and_lives_on(theme: str, seed: int) -> None:
+def test_raft_is_safe_and_live_under_random_faults(theme: str, seed: int) -> None:
     play(seed, theme=theme)
 
 

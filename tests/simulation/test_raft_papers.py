@@ -24,7 +24,7 @@ def share_error(share: float, trials: int) -> float:
 
 
 @pytest.mark.parametrize("servers", [1, 2, 4, 9])
-def test_the_earliest_of_some_timers_is_over_when_the_formula_says(servers: int) -> None:
+def test_the_earliest_timeout_follows_the_formula(servers: int) -> None:
     """Dissertation, figure 9.3."""
     trials = 3000
     found = figures.earliest_timeouts(servers, trials, seed=1)
@@ -38,7 +38,7 @@ def test_the_earliest_of_some_timers_is_over_when_the_formula_says(servers: int)
     assert over == pytest.approx(early, abs=share_error(early, trials))
 
 
-def test_the_earliest_of_four_timers_is_over_in_the_first_quarter_two_times_of_three() -> None:
+def test_the_earliest_of_four_timeouts_is_usually_in_the_first_quarter() -> None:
     """Dissertation, section 9.2: about 68 %."""
     assert figures.earliest_within_by_formula(4, 0.25) == pytest.approx(0.68, abs=0.005)
 

@@ -25,7 +25,7 @@ def kept() -> list[tuple[str, int]]:
 
 
 @pytest.mark.parametrize(("name", "number"), kept())
-def test_what_failed_once_is_run_forever(name: str, number: int) -> None:
+def test_seeds_that_once_failed_still_pass(name: str, number: int) -> None:
     SCENARIOS[name](number)
 
 

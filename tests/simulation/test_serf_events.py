@@ -75,7 +75,7 @@ def test_every_member_receives_every_event_once(seed: int) -> None:
     assert len(made.events(UserEventReceived)) == 60 * 8
 
 
-def test_what_a_partition_kept_apart_comes_together(seed: int) -> None:
+def test_events_are_delivered_after_a_partition_heals(seed: int) -> None:
     made = world(seed)
     names = list(made.machines)
     made.partition(names[:3])
@@ -122,7 +122,7 @@ def test_by_lamport_time_causes_come_before_effects(seed: int) -> None:
     assert any(told(made, name) != sorted(told(made, name)) for name in made.machines)
 
 
-def test_what_is_replayed_comes_in_the_order_of_lamport_times(seed: int) -> None:
+def test_replayed_events_are_ordered_by_lamport_time(seed: int) -> None:
     made = world(seed)
     fires(made, 40)
     assert made.run_until(made.delivered, within=300.0)
@@ -191,7 +191,7 @@ def test_a_member_absent_longer_than_the_buffer_receives_the_rest_once(seed: int
     assert min(late) >= (newest - 16, "")
 
 
-def test_of_gathered_events_the_newest_is_told_and_most_are_not(seed: int) -> None:
+def test_coalescing_delivers_the_newest_event_and_drops_most_others(seed: int) -> None:
     made = world(seed, config=Config.agent())
     for number in range(20):
         made.call("n1", "fire", "deploy", b"%d" % number)
@@ -222,7 +222,7 @@ def test_every_query_ends_in_time_whatever_is_lost(seed: int) -> None:
     assert len(made.events(QueryFinished)) == len(asked)
 
 
-def test_a_query_ends_as_soon_as_everybody_has_answered(seed: int) -> None:
+def test_a_query_ends_as_soon_as_every_member_has_responded(seed: int) -> None:
     made = Cluster(seed=seed, gossip_nodes=7)  # To everybody, so that nobody is passed over.
     made.start(8)
     answers(made)

@@ -50,7 +50,7 @@ def changes(made: Cluster, at: str, about: str) -> list[Change]:
 # --- leaving and coming back
 
 
-def test_a_leave_is_known_to_all_and_nobody_failed(seed: int) -> None:
+def test_every_member_sees_a_leave_and_no_failure(seed: int) -> None:
     made = world(seed)
     made.call("n2", "leave")
     assert made.run_until(lambda: made.events(Left, at="n2") != [], within=10.0)
@@ -213,7 +213,7 @@ def test_a_failed_member_that_was_pruned_is_forgotten_by_all_and_may_come_back(s
     assert made.beliefs("n1")["n2"] == "alive"
 
 
-def test_a_living_member_that_others_want_gone_stays(seed: int) -> None:
+def test_a_live_member_refutes_a_forced_leave(seed: int) -> None:
     made = world(seed)
     for name in ("n4", "n5"):
         made.call(name, "force_leave", "n2")

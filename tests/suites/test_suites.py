@@ -10,7 +10,7 @@ from tests.suites.__main__ import SUITES
 from tests.suites.suite import Comparison, Selection, Suite, Unavailable, compare
 
 
-def test_only_a_test_that_passes_with_the_original_alone_is_a_regression():
+def test_only_a_test_that_passes_upstream_alone_is_a_regression():
     suite = Suite("example", print, print, {"known": "a reason"})
     original = dict.fromkeys(("same", "worse", "missing", "known"), "passed") | {"better": "failed"}
     shoal = {"same": "passed", "worse": "skipped", "known": "failed", "better": "passed"}
@@ -26,7 +26,7 @@ def test_only_a_test_that_passes_with_the_original_alone_is_a_regression():
     ]
 
 
-def test_the_original_can_run_only_the_tests_that_shoal_does_not_pass(tmp_path, monkeypatch):
+def test_the_upstream_run_can_be_limited_to_tests_that_shoal_fails(tmp_path, monkeypatch):
     monkeypatch.setattr("tests.suites.suite.CACHE", tmp_path)
     shoal = {"a.same": "passed", "a.worse[1.5]": "failed", "a.worse[2]": "passed", "b": "skipped"}
 
@@ -48,7 +48,7 @@ def test_the_original_can_run_only_the_tests_that_shoal_does_not_pass(tmp_path, 
 
 @pytest.mark.interop
 @pytest.mark.parametrize("name", SUITES)
-def test_what_passes_with_the_original_passes_with_shoal(name, tmp_path):
+def test_tests_that_pass_upstream_pass_with_shoal(name, tmp_path):
     try:
         comparison = compare(SUITES[name], tmp_path, Selection(quick=True))
     except Unavailable as error:

@@ -144,7 +144,7 @@ def test_a_string_is_no_list_of_round_trips(text: object) -> None:
         Memory.from_json({"Space": "", "RoundTrips": text, "Coordinate": {}})
 
 
-def test_a_negative_height_makes_nobody_the_nearest_peer() -> None:
+def test_a_negative_height_does_not_make_a_peer_the_nearest() -> None:
     peers = Peers()
     peers.put("honest", at(0.05, height=0.0))
 

@@ -33,7 +33,7 @@ def run(picture: Path, *arguments: str, first: str = "") -> subprocess.Completed
     )
 
 
-def test_the_model_gives_a_table_and_a_picture(tmp_path: Path) -> None:
+def test_the_model_produces_a_table_and_a_plot(tmp_path: Path) -> None:
     picture = tmp_path / "map.png"
 
     done = run(picture, "--nodes", "40", "--rounds", "60")
@@ -58,7 +58,7 @@ def test_without_matplotlib_the_table_is_printed_and_the_extra_named(tmp_path: P
 
 
 @pytest.mark.slow
-def test_a_picture_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
+def test_an_unwritable_plot_is_reported_in_one_line(tmp_path: Path) -> None:
     for picture in (tmp_path / "map.unknown", tmp_path / "nowhere" / "map.png"):
         done = run(picture, "--nodes", "5", "--rounds", "1")
 

@@ -115,7 +115,7 @@ def test_a_memory_of_a_release_without_versions_is_the_first() -> None:
     assert Memory.from_json(fields) == Memory(at(0.05))
 
 
-def test_what_a_later_release_adds_is_passed_over_until_it_makes_a_new_version() -> None:
+def test_unknown_fields_are_ignored_but_a_newer_version_is_rejected() -> None:
     fields = Memory(at(0.05)).to_json() | {"Losses": [["alice", 0.01]]}
     assert Memory.from_json(fields) == Memory(at(0.05))
 

@@ -118,7 +118,7 @@ def test_peers_come_and_go() -> None:
         (at(float("nan")), Rejection.NOT_FINITE),
     ],
 )
-def test_what_cannot_be_compared_does_not_enter(bad: Coordinate, reason: Rejection) -> None:
+def test_an_incompatible_coordinate_is_not_stored(bad: Coordinate, reason: Rejection) -> None:
     peers = table(a=at(0.1))
 
     with pytest.raises(InvalidCoordinate) as caught:

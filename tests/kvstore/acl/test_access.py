@@ -77,7 +77,7 @@ def test_an_unknown_token_is_refused_whatever_the_default(acl: Acl, mode: AclMod
     )
 
 
-def test_a_token_expires_on_the_dot(acl: Acl) -> None:
+def test_a_token_expires_exactly_at_its_deadline(acl: Acl) -> None:
     acl.set_token(Token("guest", policies=("read-all",), expires=1000))
     acl.set_token(Token(ANONYMOUS, policies=("read-all",), expires=1000))
 
@@ -129,7 +129,7 @@ def test_an_operation_needs_its_permission(
     assert acl.explain("root", operation, label).allowed
 
 
-def test_time_passes_for_everybody(acl: Acl) -> None:
+def test_any_actor_may_send_a_tick(acl: Acl) -> None:
     assert acl.explain("mallory", "tick").cause is Cause.NOT_ASKED
     assert str(acl.explain("mallory", "tick")) == (
         "operator deny is granted by the operation, which needs no right"
@@ -258,7 +258,7 @@ def test_another_policy_may_take_from_the_one_that_grants_everything(acl: Acl) -
         (Role("a", ("web",)), None),
     ],
 )
-def test_what_cannot_be_set_has_a_problem(
+def test_an_invalid_value_is_reported_with_its_problem(
     acl: Acl, value: Policy | Role | Token, problem: str | None
 ) -> None:
     assert acl.problem(value) == problem
@@ -272,7 +272,7 @@ def test_what_cannot_be_set_has_a_problem(
         lambda acl: acl.set_token(Token("a", "alices-secret")),
     ],
 )
-def test_what_has_a_problem_is_never_set(acl: Acl, set_it: Callable[[Acl], None]) -> None:
+def test_setting_an_invalid_value_raises(acl: Acl, set_it: Callable[[Acl], None]) -> None:
     with pytest.raises(AssertionError):
         set_it(acl)
 

@@ -82,7 +82,7 @@ def test_the_longest_prefix_wins_whatever_its_level(order: int) -> None:
 
 
 @pytest.mark.parametrize("allow", [True, False])
-def test_what_no_rule_covers_is_up_to_the_default(allow: bool) -> None:
+def test_the_default_policy_applies_when_no_rule_matches(allow: bool) -> None:
     acl = authorizer('key_prefix "web/" { policy = "read" }', allow=allow)
 
     assert acl.allows_key("a", WRITE) is allow
@@ -309,7 +309,7 @@ def test_a_decision_reads_as_a_sentence(
     assert str(acl.decide(resource, label, level)) == sentence
 
 
-def test_what_is_remembered_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_decision_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(authorizer_module, "_MEMO_SIZE", 3)
     acl = authorizer('key_prefix "a" { policy = "read" }')
 
@@ -365,7 +365,7 @@ def test_everything_is_within_reach_where_the_default_grants_it() -> None:
     assert Authorizer((), allow=True).reach("a", "b") == [("a", "b")]
 
 
-def test_what_is_within_reach_is_cut_to_what_is_asked() -> None:
+def test_readable_ranges_are_clipped_to_the_requested_range() -> None:
     acl = authorizer(
         'key_prefix "a/" { policy = "read" } key "b" { policy = "write" }'
         'key_prefix "a/x" { policy = "read" } key_prefix "c" { policy = "deny" }'
@@ -419,7 +419,7 @@ def test_the_order_of_policies_shows_nowhere(
 
 
 @given(POLICIES, LABELS, LABELS | st.none(), LABELS, st.sampled_from([READ, WRITE]), st.booleans())
-def test_what_is_granted_on_a_range_is_granted_on_each_key_in_it(
+def test_access_to_a_range_implies_access_to_each_key_in_it(
     policies: list[tuple[Rule, ...]],
     start: str,
     end: str | None,

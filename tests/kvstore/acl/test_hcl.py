@@ -55,7 +55,7 @@ def test_a_text_is_a_list_of_names_and_values(text: str, meant: dict[str, object
         ("${a{b}\n  c} d", "${a{b}\n  c} d"),
     ],
 )
-def test_what_stands_in_braces_after_a_dollar_is_kept_as_it_is(written: str, meant: str) -> None:
+def test_interpolations_are_preserved_verbatim(written: str, meant: str) -> None:
     assert read(f'a = "{written}"') == {"a": meant}
 
 

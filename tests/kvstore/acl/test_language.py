@@ -201,7 +201,7 @@ def test_of_legacy_rules_for_one_label_the_last_one_holds() -> None:
 
 
 @pytest.mark.parametrize("name", ["key_prefix", "acl", "mesh", "peering", "identity"])
-def test_what_came_later_is_no_legacy_rule(name: str) -> None:
+def test_newer_rule_types_are_rejected_in_legacy_rules(name: str) -> None:
     with pytest.raises(RulesError, match=f"unknown rule type '{name}'"):
         parse_rules(f'{name} = "read"', legacy=True)
 

@@ -73,7 +73,7 @@ def test_the_number_of_a_level_will_do() -> None:
         (lambda: Token("a", expires=1 << 63), "expires must be .*, not 9223372036854775808"),
     ],
 )
-def test_what_breaks_a_limit_is_refused(make: Callable[[], object], reason: str) -> None:
+def test_a_value_beyond_a_limit_is_rejected(make: Callable[[], object], reason: str) -> None:
     with pytest.raises(ValueError, match=reason):
         make()
 
@@ -91,7 +91,7 @@ def test_what_breaks_a_limit_is_refused(make: Callable[[], object], reason: str)
         (lambda: Rule("key", "a", prefix=1), "must be a bool, not int"),  # type: ignore[arg-type]
     ],
 )
-def test_what_is_of_another_type_is_refused(make: Callable[[], object], reason: str) -> None:
+def test_a_value_of_the_wrong_type_is_rejected(make: Callable[[], object], reason: str) -> None:
     with pytest.raises(TypeError, match=reason):
         make()
 

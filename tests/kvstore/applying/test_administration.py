@@ -221,7 +221,7 @@ def test_policies_roles_and_tokens_are_set_and_dropped() -> None:
     assert (list(store.acl.roles), list(store.acl.tokens)) == ([], [])
 
 
-def test_what_cannot_be_set_is_refused_with_the_reason() -> None:
+def test_an_invalid_setting_is_rejected_with_the_reason() -> None:
     store = Store()
 
     refusal = refused(store, SetRole(Role("r", ("missing",))), Malformed)

@@ -56,7 +56,7 @@ def filled() -> Store:
     ],
     ids=repr,
 )
-def test_what_is_read_is_not_collected_beyond_the_limit(read: Any) -> None:
+def test_a_read_stops_collecting_results_at_the_limit(read: Any) -> None:
     store = filled()
 
     assert store.query(read, answer_max=LIMIT) == AnswerTooLarge(LIMIT)
@@ -65,7 +65,7 @@ def test_what_is_read_is_not_collected_beyond_the_limit(read: Any) -> None:
 
 
 @pytest.mark.parametrize("read", [Count(""), Keys(""), Range("", keys_only=True), Get("absent")])
-def test_what_fits_is_answered(read: Any) -> None:
+def test_a_result_within_the_limit_is_returned(read: Any) -> None:
     store = filled()
 
     assert store.query(read, answer_max=LIMIT) == store.query(read)
@@ -148,7 +148,7 @@ def test_no_refusal_is_longer_than_it_may_be(key: str, limit: int) -> None:
         assert len(encode_result(result)) <= limit
 
 
-def test_what_is_answered_in_a_word_always_fits() -> None:
+def test_a_minimal_result_always_fits() -> None:
     assert Store().apply(Noop(), answer_max=0).ok
     assert isinstance(Store().apply(Txn(then=(Noop(),)), index=1, answer_max=0).result, TxnFailed)  # type: ignore[arg-type]
     assert isinstance(Store().apply(Txn(then=(Put("a"),)), answer_max=99).result, TxnOk)

@@ -50,7 +50,7 @@ def begun(rng: Random) -> Store:
 
 
 @pytest.mark.slow
-def test_what_is_rolled_back_never_was(seed: int) -> None:
+def test_a_rollback_leaves_the_store_unchanged(seed: int) -> None:
     rng = Random(seed)
     for _ in range(50):
         store = begun(rng)
@@ -64,7 +64,7 @@ def test_what_is_rolled_back_never_was(seed: int) -> None:
         store.check_invariants()
 
 
-def test_what_is_committed_is_one_change_for_each_key_that_differs(seed: int) -> None:
+def test_a_commit_makes_one_change_for_each_modified_key(seed: int) -> None:
     rng = Random(seed)
     for _ in range(50):
         store = begun(rng)

@@ -124,7 +124,7 @@ def test_compare_and_set_on_the_version() -> None:
     made(Put("a", b"3", if_version=2), Put("b", if_version=0), store=store)
 
 
-def test_a_key_that_was_deleted_begins_a_new_life() -> None:
+def test_a_recreated_key_has_new_metadata() -> None:
     store = made(Put("a", b"1"), Put("a", b"2"), Delete("a"))
 
     assert done(store, Put("a", b"3"), PutOk).entry == Entry("a", b"3", 0, 4, 4, 1)
@@ -452,7 +452,7 @@ def test_a_malformed_field_is_refused_and_named(command: Command, field: str) ->
         (Put("a", owner="s" * 5000), "owner"),
     ],
 )
-def test_what_is_too_large_is_refused_with_its_limit(command: Command, what: str) -> None:
+def test_an_oversized_write_is_rejected_with_its_limit(command: Command, what: str) -> None:
     store = made(SessionOpen("s"), Put("a", b"1"), store=Store(Config(value_size_max=10)))
 
     refusal = refused(store, command, TooLarge)

@@ -187,7 +187,7 @@ def test_a_selection_is_read_as_it_was_deleted_keys_included() -> None:
     assert named(store, Keys("a/", revision=2)) == ["a/1", "a/2"]
 
 
-def test_what_changed_since_includes_deletions() -> None:
+def test_a_read_of_changes_includes_deletions() -> None:
     store = made(Put("a"), Put("b"), Put("c"), Put("b", b"1"), Delete("a"), Delete("c"), Put("c"))
 
     result = done(store, Range("", min_mod_revision=4, include_deleted_since=3), RangeOk)
@@ -197,7 +197,7 @@ def test_what_changed_since_includes_deletions() -> None:
     assert done(store, Range("b", include_deleted_since=0), RangeOk).deleted == ()
 
 
-def test_what_was_deleted_before_the_floor_cannot_be_reported() -> None:
+def test_deletions_before_the_compaction_floor_cannot_be_reported() -> None:
     store = made(Put("a"), Delete("a"), Put("b"), Compact(2))
 
     assert refused(store, Range("", include_deleted_since=1), Compacted).floor == 2
@@ -369,7 +369,7 @@ def test_reads_in_a_transaction_see_what_it_did_and_what_was() -> None:
     assert again.deleted == ()
 
 
-def test_what_a_transaction_deleted_is_reported_where_it_was_and_if_it_was_there() -> None:
+def test_a_transaction_reports_only_deletions_of_existing_keys_in_the_range() -> None:
     store = made(Put("a"), Put("b"))
 
     result = done(
@@ -417,7 +417,7 @@ def by_alice(store: Store, command: Any) -> Any:
     return store.query(command, actor="alice")
 
 
-def test_what_may_not_be_read_is_left_out_and_reported() -> None:
+def test_unreadable_keys_are_omitted_and_the_result_is_marked_filtered() -> None:
     store = guarded()
 
     result = by_alice(store, Range("", include_deleted_since=0))

@@ -323,5 +323,5 @@ def test_a_malformed_field_is_refused_and_named(command: Any, field: str) -> Non
         SessionOpen(meta=(("a", "b"),) * 65),
     ],
 )
-def test_what_is_too_large_is_refused(command: Any) -> None:
+def test_oversized_session_commands_are_rejected(command: Any) -> None:
     refused(Store(), command, TooLarge)

@@ -184,7 +184,7 @@ def test_a_key_written_often_changes_once() -> None:
     assert (event.entry.value, event.entry.version, event.previous.value) == (b"4", 2, b"1")
 
 
-def test_what_ends_as_it_was_is_no_change() -> None:
+def test_a_key_that_ends_with_its_initial_state_has_no_change() -> None:
     store = made(Put("a", b"1"))
 
     applied = store.apply(
@@ -206,7 +206,7 @@ def test_a_forced_write_is_a_change_in_the_end_too() -> None:
     assert entry.version == 2
 
 
-def test_deleted_and_written_again_is_a_new_life_and_one_change() -> None:
+def test_deleting_and_rewriting_a_key_recreates_it_in_one_change() -> None:
     store = made(Put("a", b"1"), Put("a", b"2"))
 
     applied = store.apply(Txn((), (Delete("a"), Put("a", b"2"))))
@@ -352,7 +352,7 @@ def test_a_malformed_transaction_is_refused(command: Txn) -> None:
 # --- rights
 
 
-def test_what_may_not_be_read_or_written_is_a_refusal_in_a_transaction() -> None:
+def test_a_denied_operation_fails_the_transaction() -> None:
     store = Store(Config(acl=AclMode.DENY))
     acl = store.state.acl
     acl.set_policy(Policy("p", (Rule("key", "a/", Level.READ, prefix=True),)))

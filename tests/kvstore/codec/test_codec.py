@@ -147,7 +147,7 @@ def test_a_field_of_another_type_cannot_be_written(command: Command, reason: str
     [Put("\ud800"), Put("a", flags=2**64), Get("a", -(2**63) - 1), Touch(("\udfff",))],
     ids=repr,
 )
-def test_what_has_no_form_on_the_wire_cannot_be_written(command: Command) -> None:
+def test_an_unencodable_value_raises(command: Command) -> None:
     with pytest.raises(ValueError, match=r"surrogates|out of range|too large|too big"):
         encode_command(command)
 

@@ -82,7 +82,7 @@ def test_every_write_is_a_revision_even_if_it_changes_nothing() -> None:
     assert again == PutResponse(3, KeyValue(b"a", 2, 2, 1, b"1"))
 
 
-def test_what_changes_no_key_is_no_revision() -> None:
+def test_a_request_that_changes_no_key_creates_no_revision() -> None:
     etcd = Etcd()
     etcd.lease_grant(10, 1)
     etcd.delete_range(DeleteRangeRequest(b"a"))
@@ -470,7 +470,9 @@ def test_no_key_is_put_twice_nor_put_and_deleted(operations: tuple[RequestOp, ..
         (PutRequest(b"c"), A_TO_C),
     ],
 )
-def test_what_excludes_each_other_is_no_duplicate(operations: tuple[RequestOp, ...]) -> None:
+def test_mutually_exclusive_operations_are_not_duplicates(
+    operations: tuple[RequestOp, ...],
+) -> None:
     assert Etcd().txn(TxnRequest(success=operations)).succeeded
 
 

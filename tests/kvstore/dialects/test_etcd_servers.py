@@ -127,7 +127,7 @@ def test_a_key_is_as_long_as_a_request() -> None:
 @pytest.mark.parametrize(
     "request_", [PutRequest(b"a", bytes(MESSAGE_SIZE_MAX)), RangeRequest(bytes(MESSAGE_SIZE_MAX))]
 )
-def test_what_grpc_does_not_let_through_is_refused_in_its_words(request_: RequestOp) -> None:
+def test_an_oversized_message_is_rejected_with_grpcs_error_text(request_: RequestOp) -> None:
     code, message = refusal(Etcd(), request_)
 
     assert code is Code.RESOURCE_EXHAUSTED

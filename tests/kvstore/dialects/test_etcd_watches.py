@@ -147,7 +147,7 @@ def test_a_long_past_is_reported_in_pieces_of_whole_revisions() -> None:
     assert {response.watch_id for response in (first, second, third)} == {watch}
 
 
-def test_what_a_watch_did_not_fetch_outlasts_a_compaction() -> None:
+def test_unfetched_events_survive_a_compaction() -> None:
     etcd = Etcd()
     stream = etcd.watch()
     watch = stream.create(WatchCreateRequest(b"a", prev_kv=True))
@@ -182,7 +182,7 @@ def test_a_compaction_by_others_ends_a_watch_that_was_not_polled_or_noted() -> N
     assert [response.revision for response in polled(slow)] == [3, 4]
 
 
-def test_what_a_watch_did_not_fetch_is_reported_before_its_end() -> None:
+def test_unfetched_events_are_delivered_before_a_watch_ends() -> None:
     etcd = Etcd()
     stream = etcd.watch()
     watch = stream.create(WatchCreateRequest(b"a"))
@@ -272,7 +272,7 @@ def test_a_large_transaction_is_reported_as_one_response() -> None:
     assert len(response.events) == len(puts)
 
 
-def test_a_stream_that_nobody_has_any_more_is_forgotten() -> None:
+def test_an_unreferenced_stream_is_garbage_collected() -> None:
     etcd = Etcd()
     stream = etcd.watch()
     stream.create(WatchCreateRequest(b"a"))

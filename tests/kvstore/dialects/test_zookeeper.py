@@ -78,7 +78,7 @@ def test_data_may_be_null(session: Session) -> None:
     assert (data, stat.dataLength) == (None, 0)
 
 
-def test_children_move_their_parents_stamps_and_nobody_elses(session: Session) -> None:
+def test_children_update_only_their_parents_stat(session: Session) -> None:
     session.create("/a")
     before = stat_of(session, "/")
     session.create("/a/b")
@@ -421,7 +421,7 @@ def test_a_session_id_that_another_program_has_is_not_given_again(zookeeper: Zoo
     assert zookeeper.open_session().id != taken
 
 
-def test_what_is_larger_than_a_packet_is_lost_with_the_connection(
+def test_an_oversized_request_causes_connection_loss(
     zookeeper: Zookeeper, session: Session
 ) -> None:
     session.create("/a")
@@ -485,7 +485,7 @@ def test_node_data_is_stored_unchanged(zookeeper: Zookeeper, session: Session) -
     assert entry.value == b"plain"
 
 
-def test_what_others_wrote_is_read_as_well_as_can_be(
+def test_keys_written_outside_the_dialect_are_read_leniently(
     zookeeper: Zookeeper, session: Session
 ) -> None:
     store = zookeeper.store

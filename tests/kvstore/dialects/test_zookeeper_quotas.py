@@ -86,7 +86,7 @@ def test_only_hard_limits_refuse(zookeeper: Zookeeper) -> None:
     assert list(exceeded(zookeeper.store, zookeeper.usage)) == ["/a"]
 
 
-def test_what_is_above_a_limit_may_only_go_below_it(zookeeper: Zookeeper) -> None:
+def test_usage_above_a_limit_may_only_change_to_below_the_limit(zookeeper: Zookeeper) -> None:
     zookeeper.open_session().set("/a", bytes(6))
     limit(zookeeper, b"byteHardLimit=4")
     assert errors(zookeeper, SetDataRequest("/a", bytes(6))) == []
@@ -114,7 +114,7 @@ def test_an_invalid_limit_is_ignored(zookeeper: Zookeeper) -> None:
         assert errors(zookeeper, SetDataRequest("/a", b"1")) == []
 
 
-def test_what_only_checks_a_node_counts_for_no_quota(zookeeper: Zookeeper) -> None:
+def test_a_check_operation_does_not_count_against_a_quota(zookeeper: Zookeeper) -> None:
     limit(zookeeper, b"count=1,bytes=-1=;byteHardLimit=-1;countHardLimit=1")
     check, write, delete = (
         CheckVersionRequest("/a"),

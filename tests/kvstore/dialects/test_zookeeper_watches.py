@@ -255,7 +255,7 @@ def test_a_watch_fires_when_another_session_ends(zookeeper: Zookeeper, session: 
     assert told(ending) == []
 
 
-def test_what_others_did_to_the_store_is_reported_by_its_net_effect(
+def test_external_changes_are_reported_by_their_net_effect(
     zookeeper: Zookeeper, session: Session, writer: Session
 ) -> None:
     writer.create("/a")

@@ -94,7 +94,7 @@ def test_only_what_gets_smaller_is_compressed() -> None:
     assert stream.index(b"\x03\x00\x00\x00\x00\x01x") > 0
 
 
-def test_what_would_hold_too_much_for_its_size_is_not_compressed() -> None:
+def test_a_frame_with_an_excessive_compression_ratio_is_not_compressed() -> None:
     stream = written([(2, bytes(100_000))], compress=True)
 
     assert len(stream) > 100_000

@@ -81,7 +81,7 @@ def test_a_snapshot_opens_with_an_extra_field_in_the_rows_of_a_section(section: 
     assert copy.digest() == store.digest()
 
 
-def test_what_may_not_be_left_out_is_refused_by_its_feature_level() -> None:
+def test_a_snapshot_with_a_newer_feature_level_is_rejected() -> None:
     def demanding(tag: int, elements: list[Any]) -> list[Any]:
         level = {"config.feature_level": FEATURE_LEVEL + 1}
         return sorted((dict(elements) | level).items()) if tag == HEADER else elements

@@ -354,7 +354,7 @@ def pair() -> tuple[Store, Store, int]:
     return store, base, base.applied_index
 
 
-def test_what_is_new_brings_a_store_forward() -> None:
+def test_an_incremental_snapshot_brings_a_store_up_to_date() -> None:
     store, base, since = pair()
 
     header, rows = told(store, since)

@@ -56,7 +56,7 @@ def test_invalid_row_is_refused_with_its_reason(section: str, payload: bytes, re
         decode_rows(section, payload)
 
 
-def test_what_a_later_version_appended_is_left_out() -> None:
+def test_fields_appended_by_a_later_version_are_ignored() -> None:
     entry = ("a", b"1", 0, 2, 2, 1, None, 0)
     changes = [
         (2, "a", (*entry, "later"), None, 0, -1, "later"),

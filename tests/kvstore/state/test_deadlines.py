@@ -8,7 +8,7 @@ from kvstore.config import INTEGER_MAX
 from kvstore.state.deadlines import Deadlines
 
 
-def test_what_is_due_comes_in_the_order_of_deadlines_and_names() -> None:
+def test_due_items_are_ordered_by_deadline_and_name() -> None:
     deadlines = Deadlines()
     for name, after in (("c", 5), ("a", 9), ("b", 5), ("later", 50)):
         deadlines.arm(name, 100, after)

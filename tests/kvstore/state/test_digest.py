@@ -66,7 +66,7 @@ def test_a_digest_is_the_same_whenever_it_was_asked_for_before(seed: int) -> Non
         Compact(1),
     ],
 )
-def test_whatever_differs_shows(command: Command) -> None:
+def test_any_difference_in_state_changes_the_digest(command: Command) -> None:
     one = made(SessionOpen("s"), Put("a", b"1"), Put("t", ttl=50), now=0)
     other = made(SessionOpen("s"), Put("a", b"1"), Put("t", ttl=50), now=0)
 

@@ -93,12 +93,12 @@ BREAKS: dict[str, Callable[[State], object]] = {
 }
 
 
-def test_a_sound_state_passes() -> None:
+def test_a_valid_state_passes() -> None:
     check_invariants(sound())
 
 
 @pytest.mark.parametrize("what", BREAKS)
-def test_whatever_is_broken_is_found(what: str) -> None:
+def test_every_inconsistency_is_detected(what: str) -> None:
     state = sound()
     BREAKS[what](state)
 

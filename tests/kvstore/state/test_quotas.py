@@ -77,7 +77,7 @@ def test_a_transaction_is_judged_by_what_is_left_in_the_end() -> None:
     assert [(error.path, error.code) for error in refusal.errors] == [((), "quota")]
 
 
-def test_what_makes_a_full_subtree_smaller_is_possible() -> None:
+def test_a_write_that_shrinks_a_full_subtree_is_allowed() -> None:
     store = made(Put("a/1", b"12345"), Put("a/2", b"1"), SetQuota("a/", max_bytes=12))
 
     made(Put("a/1", b"1234"), Put("a/2", b"12"), Delete("a/1"), store=store)

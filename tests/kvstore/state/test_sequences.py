@@ -69,7 +69,7 @@ def test_a_directory_that_was_deleted_gives_no_name_again() -> None:
     assert len(set(given)) == len(given)
 
 
-def test_what_deleted_directories_gave_is_one_number_for_all() -> None:
+def test_deleted_directories_share_one_sequence_counter() -> None:
     store = Store()
     for number in range(100):
         name(store, f"q{number}/")

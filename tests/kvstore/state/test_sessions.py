@@ -52,7 +52,7 @@ def test_a_key_depends_on_its_holder_and_its_owner() -> None:
     assert sessions.parties() == {"holder"}
 
 
-def test_what_each_session_would_gain_is_reported_before() -> None:
+def test_key_count_changes_per_session_are_computed_in_advance() -> None:
     moves = [(None, HELD), (OWNED, HELD), (BOTH, None), (HELD, HELD)]
 
     assert Sessions().gains(moves) == {"holder": 2, "owner": -2}
@@ -67,7 +67,7 @@ def test_a_session_on_which_keys_hang_cannot_be_removed() -> None:
         sessions.remove(session("holder"))
 
 
-def test_a_delay_ends_on_the_dot() -> None:
+def test_a_delay_ends_exactly_at_its_deadline() -> None:
     sessions = Sessions()
     sessions.delays.put("a", 10)
 

@@ -27,7 +27,7 @@ from kvstore.testing.edn import OTHER, EdnError, read_maps, read_values
         ("", ()),
     ],
 )
-def test_what_a_register_holds_is_read_and_the_rest_is_other(
+def test_register_values_are_parsed_and_other_values_are_opaque(
     text: str, values: tuple[object, ...]
 ) -> None:
     assert read_values(text) == values

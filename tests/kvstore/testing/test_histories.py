@@ -28,7 +28,7 @@ def test_a_time_that_is_no_number_is_refused() -> None:
         Operation("alice", "ping", called=float("nan"), returned=2)
 
 
-def test_what_never_returned_has_no_output() -> None:
+def test_an_operation_that_never_returned_has_no_output() -> None:
     with pytest.raises(ValueError, match="must have the output UNKNOWN, not 'pong'"):
         Operation("alice", "ping", called=3, output="pong")
 
@@ -50,7 +50,7 @@ def test_a_recorder_keeps_the_order_of_calls_and_returns() -> None:
     )
 
 
-def test_what_has_not_returned_yet_is_an_operation_without_answer() -> None:
+def test_a_pending_call_is_an_operation_without_a_response() -> None:
     recorder = Recorder()
 
     operation = recorder.called("alice", "ping")

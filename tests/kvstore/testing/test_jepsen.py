@@ -68,7 +68,7 @@ def test_a_log_is_read_with_line_numbers_for_times() -> None:
     )
 
 
-def test_what_was_read_can_be_checked() -> None:
+def test_a_parsed_history_can_be_checked() -> None:
     report = check(Registers(), read_jepsen_log(LOG))
 
     assert report.verdict is Verdict.ILLEGAL
@@ -223,7 +223,7 @@ def test_a_file_that_cannot_be_unpacked_is_refused() -> None:
         "   ",
     ],
 )
-def test_whatever_precedes_the_process_is_skipped(prefix: str) -> None:
+def test_text_before_the_process_number_is_skipped(prefix: str) -> None:
     log = f"{prefix}7 :invoke :write 3\n{prefix}7\t:ok\t:write\t3\n"
 
     assert fields(log) == [(7, Write(3), 1, 2, None)]
@@ -289,7 +289,7 @@ def test_a_compare_and_set_that_failed_for_a_reason_observed_nothing(failure: st
 
 
 @pytest.mark.parametrize("request_", [":write 1", ":read nil"])
-def test_what_failed_otherwise_never_happened(request_: str) -> None:
+def test_other_failed_operations_are_omitted(request_: str) -> None:
     assert fields(f"0 :invoke {request_}\n0 :fail {request_}") == []
 
 

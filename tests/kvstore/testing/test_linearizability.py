@@ -194,7 +194,7 @@ def test_reads_that_go_back_and_forth_are_illegal_though_each_alone_is_not() -> 
 # --- operations without answer
 
 
-def test_what_never_returned_may_have_happened_or_not() -> None:
+def test_an_unfinished_operation_may_or_may_not_take_effect() -> None:
     lost = Operation("a", Write(1), 0)
 
     assert verdict(Registers(), lost, Operation("b", Read(), 1, 2, 1)) is Verdict.LEGAL
@@ -202,7 +202,7 @@ def test_what_never_returned_may_have_happened_or_not() -> None:
     assert verdict(Registers(), lost) is Verdict.LEGAL
 
 
-def test_what_never_returned_may_happen_much_later_but_once() -> None:
+def test_an_unfinished_operation_may_take_effect_late_but_only_once() -> None:
     lost = Operation("a", Write(1), 0)
     reads = [
         Operation("b", Read(), 1, 2, None),
@@ -216,13 +216,13 @@ def test_what_never_returned_may_happen_much_later_but_once() -> None:
     assert verdict(Registers(), lost, lost, *reads) is Verdict.LEGAL
 
 
-def test_what_never_returned_did_not_happen_before_its_call() -> None:
+def test_an_unfinished_operation_cannot_take_effect_before_its_call() -> None:
     read, lost = Operation("b", Read(), 0, 1, 1), Operation("a", Write(1), 2)
 
     assert verdict(Registers(), read, lost) is Verdict.ILLEGAL
 
 
-def test_what_returned_has_happened_even_if_the_answer_is_unknown() -> None:
+def test_a_returned_operation_took_effect_even_if_its_output_is_unknown() -> None:
     write = Operation("a", CompareAndSet(None, 1), 0, 1, UNKNOWN)
 
     assert verdict(Registers(), write, Operation("b", Read(), 2, 3, 1)) is Verdict.LEGAL
@@ -424,7 +424,7 @@ def test_a_hard_part_hides_no_violation_of_another() -> None:
     assert report.verdict is Verdict.ILLEGAL
 
 
-def test_what_is_decided_beside_something_undecided_stays_undecided() -> None:
+def test_one_undecided_part_makes_a_legal_history_undecided() -> None:
     report = check(
         Registers(), [*hard_history("hard"), Operation("a", Write(1, "easy"), 20, 21)], steps=5_000
     )

@@ -127,7 +127,7 @@ def test_an_unknown_output_is_legal_and_has_the_effect_of_the_correct_one(
 
 
 @pytest.mark.parametrize(("model", "requests", "outputs", "states"), CASES)
-def test_what_is_called_pure_changes_no_state_in_which_it_is_legal(
+def test_a_pure_operation_changes_no_state_in_which_it_is_legal(
     model: Model[Any, Any, Any], requests: list[Any], outputs: list[Any], states: list[Any]
 ) -> None:
     pure = 0

@@ -116,7 +116,7 @@ def test_the_state_can_be_looked_at(store: Any) -> None:
     assert store.lock_delay("a") is None
 
 
-def test_the_model_shows_its_entries_and_lets_nobody_change_them() -> None:
+def test_the_model_exposes_its_entries_read_only() -> None:
     model = NaiveStore()
     do(model, Put("a", b"1"))
 
@@ -161,7 +161,7 @@ def test_the_separator_changes_only_while_the_store_is_empty(store: Any) -> None
     assert isinstance(do(store, Configure(Config())), Malformed)
 
 
-def test_what_cannot_be_read_is_not_supported(store: Any) -> None:
+def test_an_unknown_command_is_unsupported(store: Any) -> None:
     assert isinstance(do(store, Unknown("warp", "version 9")), Unsupported)
 
 

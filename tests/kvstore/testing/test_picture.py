@@ -255,7 +255,7 @@ def test_many_possible_states_are_not_all_reported() -> None:
     assert page.text.count(" or ") == 8
 
 
-def test_what_clients_wrote_is_only_text() -> None:
+def test_client_data_is_escaped() -> None:
     evil = "</title><script>alert('x')</script>&\"'"
     history = [
         Operation(evil, Write(evil, evil), 0, 1),

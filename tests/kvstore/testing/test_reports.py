@@ -22,7 +22,7 @@ def test_a_violation_reads_as_sentences() -> None:
     ]  # fmt: skip
 
 
-def test_what_is_legal_or_undecided_is_one_sentence() -> None:
+def test_a_legal_or_undecided_report_is_one_sentence() -> None:
     history = [Operation("a", Write(n), 0, 9, None) for n in range(9)]
     lie = Operation("b", Read(), 10, 11, "never")
 

@@ -41,7 +41,7 @@ def test_operations_of_every_kind_appear_in_transactions(kind: type) -> None:
     assert find(strategies.transactions(), holds, settings=FIND).then
 
 
-def test_what_concerns_access_is_drawn_only_if_it_is_asked_for() -> None:
+def test_acl_commands_are_drawn_only_on_request() -> None:
     access = ("Policy", "Role", "Token")
 
     @given(strategies.commands())
@@ -59,7 +59,7 @@ def test_transactions_are_as_deep_as_the_world_allows(command: Txn) -> None:
 
 
 @given(strategies.logs(access=True))
-def test_what_is_drawn_is_well_formed(log: list[LogEntry]) -> None:
+def test_drawn_commands_are_well_formed(log: list[LogEntry]) -> None:
     store = NaiveStore()
     for command, now, actor in log:
         result = store.apply(command, now=now, actor=actor).result

@@ -63,7 +63,7 @@ def test_a_revision_of_more_than_may_wait_comes_in_fragments_too(from_revision: 
     assert [batch.revision for batch in batches] == [0, 0, 2]
 
 
-def test_what_waits_beyond_the_limit_is_read_from_the_history() -> None:
+def test_events_beyond_the_buffer_limit_are_read_from_the_history() -> None:
     rig = Rig()
     watch = rig.watch(prefix="", pending_max=3)
 
@@ -75,7 +75,7 @@ def test_what_waits_beyond_the_limit_is_read_from_the_history() -> None:
     assert rig.told(watch) == [("put", "more", 1001)]
 
 
-def test_a_slow_watcher_holds_up_nobody_and_is_lost_when_history_is_forgotten() -> None:
+def test_a_slow_watch_blocks_no_other_and_is_lost_after_compaction() -> None:
     rig = Rig(history_changes=100)
     slow, quick = rig.watch(prefix="", pending_max=10), rig.watch(prefix="")
 

@@ -211,7 +211,7 @@ def test_a_bookmark_promises_that_everything_up_to_it_was_reported(run: Run) -> 
 
 
 @pytest.mark.parametrize("gap", [0, GATHER])
-def test_all_promises_hold_for_many_watches_at_once(seed: int, gap: int) -> None:
+def test_all_guarantees_hold_for_many_concurrent_watches(seed: int, gap: int) -> None:
     rng = Random(seed)
     rig = Rig(history_changes=None)
     alphabet = ["a", "b", "a/", "b/", "x", "/"]

@@ -68,7 +68,7 @@ def test_a_query_with_an_outdated_index_does_not_wait(query: Any) -> None:
     assert rig.hub.next_timeout() is None
 
 
-def test_a_stranger_next_door_wakes_no_query() -> None:
+def test_a_change_to_an_adjacent_key_wakes_no_query() -> None:
     rig = Rig()
     rig.do(Put("a/b"), Put("a/c"))
 

@@ -117,7 +117,7 @@ def test_a_watch_from_before_a_restore_is_lost_immediately() -> None:
     assert rig.told(next_one) == [("put", "a", 3)]
 
 
-def test_what_another_store_answered_is_refused_until_the_hub_is_reset() -> None:
+def test_a_result_from_another_store_is_rejected_until_the_hub_is_reset() -> None:
     rig = Rig()
     rig.do(Put("a"), Put("b"))
     watch, new = rig.watch(key="a"), restored(rig.store)
@@ -341,7 +341,7 @@ def test_watches_are_bounded() -> None:
     assert caught.value.limit == 1
 
 
-def test_what_was_not_published_is_found_in_the_history() -> None:
+def test_unpublished_changes_are_read_from_the_history() -> None:
     rig = Rig()
     watch, waiting = rig.watch(prefix=""), rig.watch(prefix="")
     rig.do(Put("a"))
@@ -386,7 +386,7 @@ def test_a_late_publish_is_reported_once_and_wakes_no_unrelated_watch() -> None:
     assert rig.hub.poll(stranger) is None
 
 
-def test_what_was_published_is_reported_though_it_was_compacted_since() -> None:
+def test_published_changes_are_delivered_even_after_compaction() -> None:
     rig = Rig()
     watch = rig.watch(prefix="a/")
 
@@ -415,7 +415,7 @@ def test_a_watch_is_lost_if_unpublished_changes_were_compacted() -> None:
     assert rig.hub.poll(idle) is None
 
 
-def test_what_was_published_twice_is_reported_once() -> None:
+def test_a_change_published_twice_is_delivered_once() -> None:
     rig = Rig()
     watch = rig.watch(prefix="")
     applied = rig.store.apply(Put("a"))
@@ -488,7 +488,7 @@ def test_directories_whose_numbers_are_reused_are_not_mixed_up(seed: int) -> Non
 # --- rights
 
 
-def test_what_an_actor_may_not_read_is_left_out() -> None:
+def test_keys_that_an_actor_may_not_read_are_omitted() -> None:
     rig = Rig(acl=AclMode.DENY)
     acl = rig.store.state.acl
     acl.set_policy(Policy("p", (Rule("key", "a/", Level.READ, prefix=True),)))

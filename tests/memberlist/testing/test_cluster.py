@@ -204,7 +204,7 @@ def test_a_verdict_on_a_running_member_is_a_false_positive_unless_it_was_disturb
     assert verdict("n3", "n2", "n3") == (3, 2, 2, 1)
 
 
-def test_suspicions_of_those_who_run_are_no_detections() -> None:
+def test_suspicions_of_running_members_are_not_detections() -> None:
     cluster = toys(2)
     cluster.restart("n2")
     evidence = Evidence("n1", (), 0.0, 1.0, None, 0)
@@ -299,7 +299,7 @@ class Counting:
                 self._outputs.append(output)
 
 
-def test_a_composite_runs_like_a_member_and_its_own_outputs_are_events() -> None:
+def test_a_wrapping_state_machine_runs_like_a_member_and_its_outputs_are_events() -> None:
     cluster = Cluster(Counting, seed=1, view=lambda composite: composite.inner)
 
     cluster.start(3, warm=False)

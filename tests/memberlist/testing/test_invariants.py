@@ -82,7 +82,7 @@ def test_a_refutation_needs_a_newer_incarnation() -> None:
     broken("resurrection", suspected, MemberRefuted(record("x", 5), 1.0))
 
 
-def test_a_life_with_newer_incarnations_breaks_nothing() -> None:
+def test_a_restart_with_newer_incarnations_violates_no_invariant() -> None:
     cluster = toys(1)
     suspected = MemberSuspected(record("x", 5, SUSPECT), Evidence("n1", (), 0.0, 1.0, None, 0))
     life = [

@@ -69,7 +69,7 @@ class Answer:
         self.request, self.answer = request, "yes"
 
 
-def test_answers_find_their_calls_unless_a_new_life_began() -> None:
+def test_responses_are_matched_to_calls_except_across_a_restart() -> None:
     cluster = Cluster(seed=1, config=LOCAL)
     cluster.start(2)
     run = Run(cluster)

@@ -398,7 +398,7 @@ def test_gossip_that_names_no_member_is_refused(data: bytes, reason: str) -> Non
     assert error.value.reason == reason
 
 
-def test_what_a_member_may_leave_out_has_its_zero_value() -> None:
+def test_omitted_fields_have_their_zero_values() -> None:
     data = b"\x04\x82\xa4Node\xa3go9\xa4Addr\xa4\x0a\x00\x00\x01"
 
     assert decode_gossip(data) == Node("go9", ("10.0.0.1", 0), b"", b"", 0)

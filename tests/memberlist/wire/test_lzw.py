@@ -119,7 +119,7 @@ def test_any_input_expands_within_the_limit_or_is_a_decode_error(data: bytes, li
 
 
 @pytest.mark.slow
-def test_what_expands_above_the_limit_is_refused_before_it_is_built() -> None:
+def test_oversized_output_is_rejected_before_it_is_allocated() -> None:
     bomb = compress(bytes(1_000_000))
 
     assert len(bomb) < 3_000

@@ -241,7 +241,7 @@ def test_only_what_gets_smaller_is_compressed() -> None:
     ).seal(LONG, crc=False) == encode_compressed(LONG)  # fmt: skip
 
 
-def test_what_stays_as_long_as_it_was_is_not_compressed() -> None:
+def test_a_packet_that_would_not_shrink_is_not_compressed() -> None:
     even = next(
         message
         for message in (b"\x08" + bytes(size) for size in range(100))
@@ -259,7 +259,7 @@ def test_what_stays_as_long_as_it_was_is_not_compressed() -> None:
     st.booleans(),
     st.sampled_from([0, 1]),
 )
-def test_what_is_sealed_comes_back_within_the_overhead(
+def test_a_sealed_packet_round_trips_within_the_overhead(
     message: bytes, label: bytes, crc: bool, encrypted: bool, compressed: bool, version: int
 ) -> None:
     message = b"\x08" + message

@@ -69,7 +69,7 @@ def test_keys_of_another_size_are_refused(key: bytes) -> None:
 
 
 @given(st.binary(max_size=300), st.binary(max_size=20), st.sampled_from([0, 1]))
-def test_what_is_sealed_can_be_opened_with_the_same_associated_data(
+def test_decryption_requires_the_same_associated_data(
     plaintext: bytes, aad: bytes, version: int
 ) -> None:
     sealed = Keyring([A]).seal(plaintext, aad, NONCE, version)
@@ -92,7 +92,7 @@ def test_a_sealed_byte_that_changes_is_noticed() -> None:
 
 
 @pytest.mark.parametrize("version", [0, 1])
-def test_what_is_shorter_than_its_overhead_is_refused_unseen(version: int) -> None:
+def test_ciphertext_shorter_than_the_overhead_is_rejected_without_decryption(version: int) -> None:
     short = bytes([version]) + bytes(ENCRYPTION_OVERHEAD[version] - 2)
 
     with pytest.raises(DecodeError, match="bytes; the minimum is"):

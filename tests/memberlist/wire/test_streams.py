@@ -188,7 +188,7 @@ def test_all_layers_come_off_at_every_place_of_a_cut(
         assert first == PushPull(True, MEMBERS[:2], b"s")
 
 
-def test_what_follows_the_message_is_ignored() -> None:
+def test_data_after_the_message_is_ignored() -> None:
     target = decoder()
 
     assert target.feed(encode_ack(1, b"") + b"junk") == Ack(1)

@@ -42,7 +42,7 @@ def test_any_short_text_is_an_id(server: str) -> None:
 
 
 @pytest.mark.parametrize("server", ["", "x" * (ID_BYTES_MAX + 1), "é" * 128, "\ud800"])
-def test_what_cannot_be_an_id_is_refused(server: str) -> None:
+def test_an_invalid_server_id_is_rejected(server: str) -> None:
     with pytest.raises(ValueError, match=r"a server ID must have 1 to 255 bytes|surrogates"):
         check_id(server)
 

@@ -155,7 +155,7 @@ def test_parts_that_contradict_each_other_are_refused(
         (AddWitness("w"), "voters=(n1 n2 n3 w) witnesses=(w)"),
     ],
 )
-def test_a_simple_change_takes_effect_at_once(change: SingleChange, after: str) -> None:
+def test_a_simple_change_takes_effect_immediately(change: SingleChange, after: str) -> None:
     assert str(THREE.apply(Change([change]))) == after
 
 
@@ -200,7 +200,7 @@ def test_two_voters_do_not_change_without_a_joint_configuration() -> None:
     assert refused.value.refusal is ChangeRefusal.MANY_VOTERS
 
 
-def test_many_learners_change_at_once_without_one() -> None:
+def test_many_learners_change_together_without_a_joint_configuration() -> None:
     configuration = THREE.simple([AddLearner("n4"), AddLearner("n5"), AddVoter("n6")])
 
     assert str(configuration) == "voters=(n1 n2 n3 n6) learners=(n4 n5)"
@@ -262,7 +262,7 @@ def test_a_server_yet_to_join_cannot_enter_a_joint_configuration() -> None:
     assert refusal(Configuration(), AddVoter("a"), AddVoter("b")) is ChangeRefusal.NO_VOTERS
 
 
-def test_all_voters_cannot_be_removed_at_once() -> None:
+def test_removing_all_voters_is_rejected() -> None:
     removals = [RemoveMember(server) for server in THREE.voters]
 
     assert refusal(THREE, *removals) is ChangeRefusal.ALL_REMOVED
@@ -417,7 +417,7 @@ def test_every_legal_configuration_can_be_rebuilt_by_changes() -> None:
 
 
 @pytest.mark.slow
-def test_whatever_single_changes_do_at_once_they_do_through_a_joint_configuration() -> None:
+def test_simple_and_joint_changes_lead_to_the_same_configuration() -> None:
     """etcd-raft confchange/quick_test.go: both ways lead to the same servers."""
     steps: list[SingleChange] = [
         kind(name) for kind in (AddVoter, AddLearner, RemoveMember) for name in ("a", "b", "c")

@@ -49,7 +49,7 @@ def test_a_single_change_comes_into_force_when_it_is_committed() -> None:
     )
 
 
-def test_a_change_tells_its_context_to_everyone() -> None:
+def test_every_server_receives_the_context_of_a_change() -> None:
     servers = led()
 
     servers["a"].change(Change([AddLearner("d")], context=b"10.0.0.4"), servers.now)
@@ -215,7 +215,7 @@ def test_a_removed_member_is_told_and_does_not_disturb() -> None:
     assert servers["c"].next_timeout() is None
 
 
-def test_what_waits_to_be_sent_to_a_member_is_not_sent_once_it_is_removed() -> None:
+def test_queued_messages_to_a_removed_member_are_dropped() -> None:
     servers = led()
     log_id = servers["a"].change([RemoveMember("c")], servers.now)
     servers.pump()
@@ -236,7 +236,7 @@ def test_a_change_does_not_part_a_learner_from_its_leader() -> None:
     assert of(LeaderChanged, servers.events["c"]) == [LeaderChanged("a", 2)]
 
 
-def test_a_removed_member_that_lacks_the_change_is_not_told_what_it_lacks() -> None:
+def test_a_removed_member_that_lacks_the_change_keeps_the_old_configuration() -> None:
     servers = led()
     servers.isolate("c")
 
@@ -331,7 +331,7 @@ def test_a_witness_has_nothing_to_apply_even_before_it_knows_that_it_is_one() ->
     assert len(servers.applied["b"]) == 2
 
 
-def test_a_witness_is_told_the_context_of_changes() -> None:
+def test_a_witness_receives_the_context_of_changes() -> None:
     servers = led(*FOUR, configuration=voters(*THREE))
 
     servers["a"].change(Change([AddWitness("d")], context=b"10.0.0.4"), servers.now)

@@ -192,7 +192,7 @@ def test_a_write_of_what_was_truncated_since_does_not_count() -> None:
     assert durable == [1, 1, 3]
 
 
-def test_what_replaces_durable_entries_is_not_durable_yet() -> None:
+def test_entries_that_replace_durable_entries_are_not_yet_durable() -> None:
     server = machine("a", config=PLAIN)
     server.receive(append(1, 1, prev=(1, 1), term=1), 0.0)
     persist_all(server)
@@ -203,7 +203,7 @@ def test_what_replaces_durable_entries_is_not_durable_yet() -> None:
     assert of(EntriesCommitted, drain(server)) == []
 
 
-def test_our_own_snapshot_leaves_the_log_after_it_on_disk() -> None:
+def test_a_local_snapshot_keeps_the_later_entries_on_disk() -> None:
     server = machine("a", terms=[1, 1], commit=3, config=PLAIN)
 
     server.compact(2, b"state", 0.0)
@@ -334,7 +334,7 @@ def test_campaigns_on_a_disk_that_stalls_do_not_pile_up() -> None:
     assert [(message.to, message.term) for message in requests] == [("b", 50), ("c", 50)]
 
 
-def test_what_was_to_be_said_in_an_earlier_term_is_not_said_any_more() -> None:
+def test_pending_responses_from_an_earlier_term_are_dropped() -> None:
     server = machine("a", config=PLAIN)
     server.receive(append(1, prev=(1, 1), term=1), 0.0)
     drain(server)
@@ -344,7 +344,7 @@ def test_what_was_to_be_said_in_an_earlier_term_is_not_said_any_more() -> None:
     assert acknowledged(persist_all(server)) == []
 
 
-def test_what_is_durable_already_is_acknowledged_at_once() -> None:
+def test_durable_entries_are_acknowledged_immediately() -> None:
     server = machine("a", config=PLAIN)
     server.receive(append(1, prev=(1, 1), term=1), 0.0)
     persist_all(server)
@@ -368,7 +368,7 @@ def test_a_vote_in_a_term_that_is_known_already_is_durable_before_it_is_told() -
     assert [answer.granted for answer in of(RequestVoteResponse, sent(drain(server)))] == [True]
 
 
-def test_followers_are_told_at_once_what_is_committed_when_the_leaders_own_disk_was_last() -> None:
+def test_a_commit_caused_by_the_leaders_sync_is_announced_immediately() -> None:
     server = machine("a", "a", "b", config=PLAIN)
     server.campaign(0.0)
     persist_all(server)

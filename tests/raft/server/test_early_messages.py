@@ -56,7 +56,7 @@ def test_a_gap_that_stays_is_reported_once_a_heartbeat_interval() -> None:
     assert told == [(1.05, []), (1.1, [(True, 5)]), (1.15, []), (1.25, [(True, 5)])]
 
 
-def test_a_probe_without_entries_is_refused_at_once() -> None:
+def test_a_probe_without_entries_is_rejected_immediately() -> None:
     server = follower()
 
     server.receive(AppendEntries("a", "b", 2, 4, 2), 0.0)
@@ -64,7 +64,7 @@ def test_a_probe_without_entries_is_refused_at_once() -> None:
     assert answers(server) == [(True, 4)]
 
 
-def test_what_does_not_follow_our_log_is_refused_at_once() -> None:
+def test_entries_that_conflict_with_the_local_log_are_rejected_immediately() -> None:
     """Our last entry is not the leader's, and what is to replace it was overtaken."""
     server = machine("a", terms=[1], term=2, config=PLAIN)
     server.receive(AppendEntries("a", "b", 2, 1, 1), 0.0)
@@ -75,7 +75,7 @@ def test_what_does_not_follow_our_log_is_refused_at_once() -> None:
     assert answers(server) == [(True, 2)]
 
 
-def test_a_server_that_just_started_tells_at_once_what_it_has() -> None:
+def test_a_newly_started_server_reports_its_last_index_immediately() -> None:
     server = machine("a", terms=[2], config=PLAIN)
 
     server.receive(append(5), 0.0)
@@ -83,7 +83,7 @@ def test_a_server_that_just_started_tells_at_once_what_it_has() -> None:
     assert answers(server) == [(True, 4)]
 
 
-def test_a_new_leader_learns_at_once_where_the_logs_agree() -> None:
+def test_a_new_leader_learns_immediately_where_the_logs_match() -> None:
     server = follower()
 
     server.receive(append(5, term=3), 0.0)
@@ -105,7 +105,7 @@ def test_no_more_is_kept_than_a_leader_may_have_in_flight(config: Config) -> Non
     assert answers(server) == [(True, 6)]
 
 
-def test_what_had_its_turn_leaves_room_for_others() -> None:
+def test_processed_early_messages_free_their_buffer_space() -> None:
     server = follower(Config(inflight_size_max=9, append_size_max=9))
 
     for first in range(3, 23, 2):
@@ -116,7 +116,7 @@ def test_what_had_its_turn_leaves_room_for_others() -> None:
     assert not any(refused for refused, _ in answers(server))
 
 
-def test_what_a_former_leader_sent_early_is_not_taken_for_the_next_ones() -> None:
+def test_a_former_leaders_early_messages_are_not_attributed_to_the_new_leader() -> None:
     server = follower()
     server.receive(append(4), 0.0)
     server.receive(TimeoutNow("a", "c", 3, 5), 0.0)
@@ -126,7 +126,7 @@ def test_what_a_former_leader_sent_early_is_not_taken_for_the_next_ones() -> Non
     assert (server.last_index, server.leader) == (3, "c")
 
 
-def test_what_a_former_leader_sent_early_is_forgotten() -> None:
+def test_a_former_leaders_early_messages_are_discarded() -> None:
     server = follower()
     server.receive(append(4), 0.0)
 

@@ -166,7 +166,7 @@ def test_a_vote_that_is_asked_for_again_is_not_written_again() -> None:
     assert of(Persist, outputs) == []
 
 
-def test_a_pre_vote_for_a_term_in_which_we_voted_is_refused() -> None:
+def test_a_pre_vote_is_rejected_for_a_term_in_which_the_server_voted() -> None:
     server = machine("a", term=2, vote="c", config=PLAIN)
 
     server.receive(RequestPreVote("a", "b", 2, 9, 9), 0.0)
@@ -264,7 +264,7 @@ def test_a_pre_candidate_of_an_earlier_term_learns_ours() -> None:
     assert answer(sent(persist_all(server))) == (5, False, Refusal.STALE_TERM)
 
 
-def test_a_candidate_of_an_earlier_term_learns_ours() -> None:
+def test_a_candidate_with_a_stale_term_learns_the_current_term() -> None:
     server = machine("a", term=5)
 
     server.receive(RequestVote("a", "b", 3, 9, 2), 0.0)
@@ -355,7 +355,7 @@ def test_a_server_without_a_configuration_waits() -> None:
     assert servers["a"].role is Role.FOLLOWER
 
 
-def test_a_server_that_becomes_a_voter_does_not_campaign_at_once() -> None:
+def test_a_new_voter_does_not_campaign_immediately() -> None:
     server = machine("a", "b", "c")
     change = Entry(1, 2, b"", EntryKind.CONFIGURATION, Configuration(voters=THREE))
     server.receive(AppendEntries("a", "b", 1, 1, 1, Entries.of([change]), 2), 0.0)
@@ -488,7 +488,9 @@ def test_a_voter_learns_what_is_committed_from_a_candidate_that_it_refuses(kind:
 
 
 @pytest.mark.parametrize(("commit", "term"), [(3, 2), (9, 1), (3, 0), (1, 1)])
-def test_what_is_committed_elsewhere_is_learned_only_if_it_is_here(commit: int, term: int) -> None:
+def test_a_remote_commit_index_is_adopted_only_for_matching_local_entries(
+    commit: int, term: int
+) -> None:
     server = machine("a", terms=[1, 1, 1], config=PLAIN)
 
     server.receive(RequestVote("a", "b", 2, 3, 1, commit, term), 0.0)
@@ -499,7 +501,7 @@ def test_what_is_committed_elsewhere_is_learned_only_if_it_is_here(commit: int, 
 # --- leaders come and go
 
 
-def test_a_leader_that_hears_no_quorum_steps_down() -> None:
+def test_a_leader_without_quorum_contact_steps_down() -> None:
     servers = Servers(*FIVE)
     servers.elect("a")
     for name in ("c", "d", "e"):
@@ -511,7 +513,7 @@ def test_a_leader_that_hears_no_quorum_steps_down() -> None:
     assert (changed.role, changed.cause) == (Role.FOLLOWER, Cause.QUORUM_LOST)
 
 
-def test_a_leader_that_hears_a_quorum_continues() -> None:
+def test_a_leader_with_quorum_contact_continues() -> None:
     servers = Servers(*FIVE)
     servers.elect("a")
     for name in ("d", "e"):
@@ -532,7 +534,7 @@ def test_without_check_quorum_a_leader_continues_alone() -> None:
     assert "a" in servers.leaders()
 
 
-def test_a_leader_can_be_told_to_step_down() -> None:
+def test_a_leader_steps_down_on_request() -> None:
     servers = Servers(*THREE)
     leader = servers.elect("a")
 
@@ -543,7 +545,7 @@ def test_a_leader_can_be_told_to_step_down() -> None:
         leader.step_down(servers.now)
 
 
-def test_another_server_leads_at_once_when_the_leader_steps_down() -> None:
+def test_another_server_takes_over_immediately_when_the_leader_steps_down() -> None:
     servers = Servers(*THREE)
     servers.elect("a")
     servers["a"].propose_many([b"x"] * 10, servers.now)
@@ -556,7 +558,7 @@ def test_another_server_leads_at_once_when_the_leader_steps_down() -> None:
     assert len(servers.applied["a"]) == 10
 
 
-def test_a_leader_that_hears_nobody_steps_down_alone() -> None:
+def test_an_isolated_leader_steps_down_without_a_successor() -> None:
     servers = Servers(*THREE, config=PLAIN)
     servers.elect("a")
     servers.isolate("a")
@@ -568,7 +570,7 @@ def test_a_leader_that_hears_nobody_steps_down_alone() -> None:
     assert servers["a"].role is Role.FOLLOWER
 
 
-def test_a_forgotten_leader_can_be_replaced_at_once() -> None:
+def test_a_forgotten_leader_can_be_replaced_immediately() -> None:
     servers = Servers(*THREE)
     servers.elect("a")
     servers.isolate("a")
@@ -607,7 +609,7 @@ def test_each_leader_change_is_reported_once() -> None:
     assert of(LeaderChanged, servers.events["b"])[1:] == [LeaderChanged("c", 3)]
 
 
-def test_only_leaders_and_candidates_of_the_past_are_told_our_term() -> None:
+def test_only_stale_leaders_and_candidates_are_sent_the_current_term() -> None:
     server = machine("a", term=7)
 
     server.receive(HeartbeatResponse("a", "b", 3), 0.0)

@@ -104,7 +104,7 @@ def test_a_follower_whose_disk_was_behind_catches_up() -> None:
     assert servers.leaders() == ["a"]
 
 
-def test_what_is_committed_is_acknowledged_without_a_look() -> None:
+def test_committed_entries_are_acknowledged_without_comparison() -> None:
     server = machine("a", terms=[1, 1], commit=3)
 
     server.receive(AppendEntries("a", "b", 1, 1, 0, entries(1, first=2)), 0.0)
@@ -203,7 +203,7 @@ def test_a_probe_is_answered_however_far_the_disk_is_behind() -> None:
     assert [(answer.rejected, answer.index) for answer in answers] == [(False, 2), (True, 7)]
 
 
-def test_a_former_leader_is_told_which_of_its_proposals_are_lost() -> None:
+def test_a_former_leader_reports_its_lost_proposals() -> None:
     servers = Servers(*THREE, config=PLAIN)
     servers.elect("a")
     servers.isolate("a")
@@ -222,7 +222,7 @@ def test_a_former_leader_is_told_which_of_its_proposals_are_lost() -> None:
     assert servers.applied["a"] == servers.applied["b"] == []
 
 
-def test_what_was_committed_after_all_is_not_lost() -> None:
+def test_a_proposal_that_was_eventually_committed_is_not_reported_lost() -> None:
     servers = Servers(*THREE, config=PLAIN)
     servers.elect("a")
     servers["a"].propose(b"x", servers.now)
@@ -256,7 +256,7 @@ def forgetful() -> Servers:
     return servers
 
 
-def test_a_follower_that_lost_its_tail_is_told_and_gets_it_again() -> None:
+def test_a_follower_that_lost_its_tail_is_notified_and_receives_it_again() -> None:
     servers = forgetful()
 
     servers.advance(0.5)
@@ -317,7 +317,7 @@ def regressed() -> Raft:
     return server
 
 
-def test_what_was_acknowledged_is_lost_even_if_it_is_not_committed() -> None:
+def test_losing_acknowledged_entries_is_a_regression_even_if_they_are_uncommitted() -> None:
     outputs = drain(regressed())
 
     assert of(LogRegression, outputs) == [LogRegression(1, 4)]

@@ -65,7 +65,7 @@ def test_only_so_many_wait() -> None:
         (Config(forwarding=True, payload_size_max=1), Drop.TOO_LARGE),
     ],
 )
-def test_what_the_leader_does_not_take_is_dropped_with_its_reason(
+def test_a_proposal_that_the_leader_rejects_is_dropped_with_the_reason(
     leaders: Config, reason: Drop
 ) -> None:
     servers = led(configs={"a": leaders})

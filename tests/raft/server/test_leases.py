@@ -35,7 +35,7 @@ def led(*names: str, **options: object) -> Servers:
     return servers
 
 
-def test_a_lease_answers_at_once() -> None:
+def test_a_lease_read_completes_immediately() -> None:
     servers = led(config=LEASES)
     log_id = servers["a"].propose(b"x", servers.now)
     servers.deliver()

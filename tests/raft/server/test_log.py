@@ -47,7 +47,7 @@ def test_a_leader_appends_commands_and_marks() -> None:
     assert made.context_at(5) == b"why"
 
 
-def test_one_slice_is_shared_by_all_who_want_it() -> None:
+def test_identical_slices_are_shared() -> None:
     made = log(1, 1)
     appended = made.append(1, (b"x",))
 

@@ -51,7 +51,7 @@ def test_what_the_next_leader_removes_may_be_committed_by_the_one_after_it() -> 
     assert of(ProposalsLost, servers.events["a"]) == []
 
 
-def test_a_part_that_was_committed_is_not_told_again() -> None:
+def test_the_committed_part_of_a_batch_is_not_reported_lost() -> None:
     server = machine("a", config=PLAIN)
     server.campaign(0.0)
     persist_all(server)
@@ -70,7 +70,7 @@ def test_a_part_that_was_committed_is_not_told_again() -> None:
     assert of(ProposalsLost, late) == [ProposalsLost(LogIds(2, 5, 5))]
 
 
-def test_what_no_longer_has_a_place_is_lost_at_once() -> None:
+def test_a_proposal_that_can_no_longer_be_committed_is_reported_lost_immediately() -> None:
     server = machine("a", config=PLAIN)
     server.receive(AppendEntries("a", "b", 2, 1, 1, entries(2, 2, 2, first=2), 1), 0.0)
     persist_all(server)
@@ -105,7 +105,7 @@ def test_what_no_longer_has_a_place_is_lost_at_once() -> None:
         (LogIds(3, 3, 9), [ProposalsExpired(LogIds(3, 3, 9))], []),
     ],
 )
-def test_a_snapshot_decides_what_its_last_term_tells(
+def test_a_snapshots_last_term_decides_open_proposals_where_possible(
     ids: LogIds, expected: list[Output], left: list[LogIds]
 ) -> None:
     """The entry at its last index is known by its term, and what is before it is not known."""
@@ -119,7 +119,7 @@ def test_a_snapshot_decides_what_its_last_term_tells(
     assert proposals.ranges == left
 
 
-def test_a_leader_that_is_removed_tells_what_it_can_not_know() -> None:
+def test_a_removed_leader_reports_unknown_outcomes() -> None:
     """It receives no more entries, so its callers would otherwise wait forever."""
     servers = Servers(*THREE)
     servers.elect("a")
@@ -133,7 +133,7 @@ def test_a_leader_that_is_removed_tells_what_it_can_not_know() -> None:
     assert servers["a"].role is Role.FOLLOWER
 
 
-def test_what_is_open_is_decided_by_entries_not_by_a_change_before_them() -> None:
+def test_open_proposals_are_decided_by_entries_not_by_an_earlier_change() -> None:
     server = machine("a", config=PLAIN)
     server.campaign(0.0)
     persist_all(server)
@@ -167,7 +167,7 @@ def test_nothing_is_open_once_the_last_entry_is_applied() -> None:
     assert proposals.ranges == []
 
 
-def test_a_former_leader_that_was_removed_meanwhile_tells_so_when_it_is_refused() -> None:
+def test_a_removed_former_leader_reports_outcomes_when_it_is_rejected() -> None:
     servers = Servers(*THREE)
     servers.elect("a")
     servers.isolate("a")

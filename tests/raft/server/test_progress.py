@@ -100,7 +100,7 @@ def test_each_state_begins_after_what_the_follower_has() -> None:
     assert (peer.next, peer.paused) == (9, False)
 
 
-def test_what_a_follower_lost_no_longer_counts() -> None:
+def test_a_followers_lost_entries_no_longer_count_as_matched() -> None:
     peer = replicating(match=5)
     peer.round = 7
 

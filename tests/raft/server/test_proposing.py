@@ -82,7 +82,7 @@ def test_proposals_without_bytes_fill_the_backlog_too() -> None:
     assert servers["a"].last_index == 5
 
 
-def test_what_finds_nothing_waiting_is_taken_however_much_it_is() -> None:
+def test_a_proposal_of_any_size_is_accepted_when_the_backlog_is_empty() -> None:
     servers = led(config=Config(uncommitted_entries_max=3, uncommitted_size_max=3))
 
     servers["a"].propose_many([b"x"] * 10, servers.now)

@@ -82,7 +82,7 @@ def test_a_proposal_wakes_the_group() -> None:
         ),
     ],
 )
-def test_whatever_happens_wakes_the_group_and_its_leader_stays(stir: object) -> None:
+def test_any_activity_wakes_the_group_without_a_leader_change(stir: object) -> None:
     servers = asleep()
     servers.advance(1000.0)
 
@@ -94,7 +94,7 @@ def test_whatever_happens_wakes_the_group_and_its_leader_stays(stir: object) -> 
     assert not servers["c"].status().quiescent
 
 
-def test_a_group_whose_leader_died_elects_another_once_it_is_told() -> None:
+def test_a_sleeping_group_elects_a_leader_once_notified_that_its_leader_died() -> None:
     servers = asleep()
     servers.isolate("a")
 

@@ -604,7 +604,7 @@ def test_rounds_that_nobody_answers_are_forgotten_in_the_end() -> None:
 
 
 @pytest.mark.parametrize("index", [1, 2])
-def test_what_comes_for_a_read_that_has_expired_is_no_answer(index: int) -> None:
+def test_a_response_to_an_expired_read_is_ignored(index: int) -> None:
     server = machine("a", terms=[1])
     server.receive(Heartbeat("a", "b", 1), 0.0)
     late = server.read(0.0)

@@ -279,7 +279,7 @@ def test_a_window_can_be_full_of_bytes() -> None:
         InstallSnapshotResponse("a", "b", 2, 2, 0),
     ],
 )
-def test_a_follower_that_answers_anything_is_heard(answer: Message) -> None:
+def test_any_response_counts_as_contact_with_a_follower(answer: Message) -> None:
     server = leader()
 
     server.receive(answer, 0.7)
@@ -480,9 +480,7 @@ def test_what_follows_a_snapshot_under_way_is_kept_within_a_bound(
     assert batches(messages) == entries
 
 
-def test_what_follows_a_snapshot_in_flight_is_kept_though_some_entries_trail_each_snapshot() -> (
-    None
-):
+def test_entries_after_a_snapshot_in_flight_are_retained_with_trailing_entries() -> None:
     server = behind_the_log(trailing_entries=1)
     persist_all(server)
     server.compact(5, b"at 5", 0.0)  # The follower's snapshot of 4 still has a next entry here.
@@ -573,7 +571,7 @@ def test_a_chunk_that_was_lost_is_sent_again_after_a_while() -> None:
     assert chunks(to("b", server)) == [(0, b"st")]
 
 
-def test_a_silent_follower_gets_no_snapshot_until_it_is_heard() -> None:
+def test_a_silent_follower_gets_no_snapshot_until_it_responds() -> None:
     servers = Servers(*THREE, config=Config(trailing_entries=0))
     servers.elect("a")
     servers.isolate("b")
@@ -597,7 +595,7 @@ def test_a_silent_follower_gets_no_snapshot_until_it_is_heard() -> None:
 # --- lost logs
 
 
-def test_what_a_follower_lost_is_sent_again() -> None:
+def test_entries_that_a_follower_lost_are_sent_again() -> None:
     server = leader(terms=[1, 1])
     message = AppendEntriesResponse("a", "b", server.term, True, 1, regressed=True)
 

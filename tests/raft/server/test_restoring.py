@@ -69,7 +69,7 @@ def test_committed_entries_after_the_applied_index_are_delivered() -> None:
     assert [entry.index for entry in committed.entries] == [2, 3]
 
 
-def test_what_was_applied_is_committed_whatever_the_hard_state_says() -> None:
+def test_applied_entries_are_committed_regardless_of_the_hard_state() -> None:
     server = start(log=entries(1, 1, 1), commit=0, applied=2)
 
     assert (server.commit_index, server.applied_index) == (2, 2)
@@ -252,6 +252,6 @@ def log(*runs: tuple[int, int]) -> Entries:
         ),
     ],
 )
-def test_what_no_server_can_have_written_is_refused(stored: Stored, reason: str) -> None:
+def test_an_impossible_stored_state_is_rejected(stored: Stored, reason: str) -> None:
     with pytest.raises(StoredInvalid, match=reason):
         Raft("a", Config(), rng=random.Random(1), now=0.0, stored=stored)

@@ -329,7 +329,7 @@ def test_a_snapshot_replaces_a_log_that_conflicts() -> None:
     assert (server.first_index, server.last_index) == (10, 10)
 
 
-def test_what_was_handed_out_but_not_fetched_comes_before_the_snapshot() -> None:
+def test_unpolled_committed_entries_are_delivered_before_the_snapshot() -> None:
     server = machine("a", terms=[1, 1, 2], term=3)
     server.receive(AppendEntries("a", "b", 3, 3, 1, commit=3), 0.0)
 

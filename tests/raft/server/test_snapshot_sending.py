@@ -121,7 +121,7 @@ def test_a_witness_that_is_silent_is_sent_a_snapshot_without_data_again() -> Non
     assert found == [(9, b"")] * 2
 
 
-def test_after_silence_a_receiver_that_crashed_is_heard_at_once() -> None:
+def test_a_restarted_receivers_response_is_handled_immediately_after_silence() -> None:
     state = sending()
     offsets(state)
     state.acknowledged(10, 0.0)

@@ -81,7 +81,7 @@ def test_without_check_quorum_a_voter_is_not_sticky(
 
 
 @pytest.mark.parametrize("check_quorum", [False, True])
-def test_few_servers_that_hear_a_leader_without_a_quorum_block_no_election(
+def test_a_minority_that_follows_a_leader_without_a_quorum_blocks_no_election(
     check_quorum: bool,
 ) -> None:
     """A leader that does not step down may else block all others, though a majority is there."""
@@ -193,7 +193,7 @@ def test_a_new_server_is_not_bound_by_a_lease() -> None:
     assert answer(sent(persist_all(server))) == (2, True, Refusal.NONE)
 
 
-def test_a_server_that_hears_a_leader_does_not_break_its_lease() -> None:
+def test_a_server_in_contact_with_a_leader_does_not_break_the_lease() -> None:
     server = machine("a", config=LEASES)
     server.receive(Heartbeat("a", "b", 1), 5.0)
 

@@ -74,7 +74,7 @@ class Model:
 
 @pytest.mark.slow
 @given(st.lists(st.tuples(REQUESTS, st.binary(max_size=40)), max_size=60))
-def test_whatever_clients_do_each_command_is_executed_at_most_once(
+def test_each_command_is_executed_at_most_once_for_any_client_behaviour(
     log: list[tuple[Request, bytes]],
 ) -> None:
     sessions, model = Sessions(**LIMITS), Model()

@@ -18,7 +18,7 @@ def test_a_client_may_have_commands_in_flight_together() -> None:
     assert decode_request(session.again(3)) == Command(5, 3, 1, b"x")
 
 
-def test_a_client_tells_up_to_where_it_has_all_answers() -> None:
+def test_a_client_acknowledges_the_responses_that_it_has_received() -> None:
     session = Session(5)
     for _ in range(3):
         session.command(b"x")

@@ -168,7 +168,7 @@ def test_one_session_too_many_makes_the_longest_unused_expire() -> None:
     assert [session for session in range(9) if session in replica.sessions] == [1, 2, 7]
 
 
-def test_what_a_session_has_in_flight_is_bounded() -> None:
+def test_a_sessions_commands_in_flight_are_bounded() -> None:
     replica = Replica(outstanding_max=2)
     session = replica.register()
 
@@ -210,7 +210,7 @@ def test_limits_are_at_least_one(limit: str) -> None:
         Sessions(**{limit: 0})
 
 
-def test_nothing_goes_on_before_a_command_is_executed() -> None:
+def test_the_table_accepts_nothing_until_the_pending_command_is_executed() -> None:
     sessions = Sessions()
     sessions.apply(1, encode_request(Register()))
     sessions.apply(2, encode_request(Command(1, 1, 1, b"x")))

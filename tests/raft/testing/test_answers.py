@@ -49,7 +49,7 @@ def play(application: type[Counter]) -> None:
     cluster.run(0.5)
 
 
-def test_a_sound_application_passes() -> None:
+def test_a_correct_application_passes() -> None:
     play(Counter)
 
 
@@ -69,7 +69,7 @@ class Silent(Forgetful):
         super().apply(index, payload)
 
 
-def test_a_digest_tells_what_answers_do_not() -> None:
+def test_a_digest_detects_divergence_that_results_do_not_show() -> None:
     with pytest.raises(InvariantBroken, match=r"state at index \d+ differs"):
         play(Silent)
 

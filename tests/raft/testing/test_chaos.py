@@ -65,7 +65,7 @@ class Tally:
 
 
 @pytest.mark.slow
-def test_clients_of_a_composite_call_what_it_has() -> None:
+def test_clients_of_a_wrapping_state_machine_call_its_methods() -> None:
     committed: list[str] = []
 
     def use(cluster: Cluster, name: str, rng: Random) -> object:

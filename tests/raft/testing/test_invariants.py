@@ -232,7 +232,7 @@ def test_logs_that_differ_in_a_configuration_are_found(world: World) -> None:
         world.write("b", Entries.of([founding(voters("a", "c"))]))
 
 
-def test_a_witness_may_lack_contents_whoever_writes_first(world: World) -> None:
+def test_a_witness_may_lack_payloads_regardless_of_write_order(world: World) -> None:
     witnessed = Configuration(voters=tuple("abc"), witnesses=tuple("c"))
     world.checks.founded(witnessed)
     world.write("c", Entries.of([founding(witnessed), Entry(1, 2)]))
@@ -242,7 +242,7 @@ def test_a_witness_may_lack_contents_whoever_writes_first(world: World) -> None:
         world.write("b", Entries.of([founding(witnessed), Entry(1, 2, b"y")]))
 
 
-def test_what_is_committed_and_removed_is_found(world: World) -> None:
+def test_removal_of_a_committed_entry_is_detected(world: World) -> None:
     world.commit(1, 1)
     world.write("b", entries(1, 1))
 
@@ -318,14 +318,14 @@ def test_a_commit_within_a_snapshot_needs_no_entry(world: World) -> None:
     world.step("b", commit_index=2, terms={})
 
 
-def test_what_was_said_to_be_lost_and_is_committed_is_found(world: World) -> None:
+def test_committing_an_entry_that_was_reported_lost_is_detected(world: World) -> None:
     world.checks.lost("b", LogIds(1, 2, 3))
 
     with breaks("outcomes", "entry 2 of term 1 was committed after being reported as lost"):
         world.commit(1, 1)
 
 
-def test_what_is_committed_and_said_to_be_lost_is_found(world: World) -> None:
+def test_reporting_a_committed_entry_as_lost_is_detected(world: World) -> None:
     world.commit(1, 1)
 
     world.checks.lost("b", LogIds(2, 2, 2))
@@ -444,7 +444,7 @@ def test_a_second_change_after_the_first_is_applied_is_right(world: World) -> No
     world.write("a", change(3, voters("a", "b", "c", "d", "e")))
 
 
-def test_a_follower_may_be_sent_several_changes_at_once(world: World) -> None:
+def test_a_follower_may_be_sent_several_changes_in_one_message(world: World) -> None:
     four = voters("a", "b", "c", "d")
     five = voters("a", "b", "c", "d", "e")
 

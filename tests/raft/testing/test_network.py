@@ -38,7 +38,7 @@ def network() -> Network:
     return found
 
 
-def test_a_network_by_itself_routes_nothing_and_looks_at_nobody() -> None:
+def test_the_base_network_implements_no_routing_or_inspection() -> None:
     with pytest.raises(NotImplementedError):
         network().route("a", "output")
 
@@ -58,7 +58,7 @@ def test_a_paused_machine_keeps_as_much_as_its_buffer_takes() -> None:
     assert found.machines["b"].given == 3 * [1.0]
 
 
-def test_what_waits_for_a_paused_machine_keeps_its_options() -> None:
+def test_queued_inputs_of_a_paused_machine_keep_their_options() -> None:
     found = network()
     found.pause("b")
 
@@ -69,7 +69,7 @@ def test_what_waits_for_a_paused_machine_keeps_its_options() -> None:
     assert found.machines["b"].given == [0.0] + 2 * [0.0]
 
 
-def test_what_a_paused_machine_sends_waits_too() -> None:
+def test_outgoing_messages_of_a_paused_machine_are_also_delayed() -> None:
     found = network()
     found.pause("a", timers=True)
 
@@ -81,7 +81,7 @@ def test_what_a_paused_machine_sends_waits_too() -> None:
     assert found.machines["b"].given == [1.1]
 
 
-def test_a_stopped_machine_does_not_hear_its_timer() -> None:
+def test_a_stopped_machine_receives_no_timeout() -> None:
     found = network()
     found.enter("c", Echo(due=0.5))
     found.pause("c")

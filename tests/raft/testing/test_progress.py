@@ -42,7 +42,7 @@ class Insomniac(Raft):
         return False
 
 
-def test_a_sound_group_agrees_and_sleeps() -> None:
+def test_a_healthy_group_converges_and_sleeps() -> None:
     made = cluster()
 
     check_agreement(made)
@@ -60,7 +60,7 @@ def test_a_group_that_may_not_sleep_is_left_awake() -> None:
     assert not made.machine("n1").status().quiescent
 
 
-def test_a_group_without_a_leader_has_nobody_to_put_it_to_sleep() -> None:
+def test_a_group_without_a_leader_cannot_be_put_to_sleep() -> None:
     made = Cluster(seed=1)
     made.add("n1")
 

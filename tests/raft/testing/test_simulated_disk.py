@@ -58,7 +58,7 @@ def test_a_deleted_file_may_come_back_until_the_directory_is_synced() -> None:
     assert {len(names(seed, sync=False, again=True)) for seed in range(20)} == {0, 1}
 
 
-def test_what_a_crash_left_is_durable() -> None:
+def test_data_that_survives_a_crash_is_durable() -> None:
     disk = SimulatedDisk(Random(1))
     disk.append("a", b"")
     disk.sync_directory()

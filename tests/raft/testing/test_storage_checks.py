@@ -287,7 +287,7 @@ class BuffersUntilClosed(WalStorage):
         super().write(self.waiting)
 
 
-def test_what_is_written_at_the_end_of_a_life_only_is_found() -> None:
+def test_a_storage_that_writes_only_on_close_is_detected() -> None:
     with pytest.raises(AssertionError, match=r"had completed, but only \d+ were recovered"):
         check_crashes(BuffersUntilClosed, Random(1), lives=20)
 

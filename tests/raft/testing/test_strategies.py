@@ -44,7 +44,7 @@ USES = (proposals(st.sampled_from([b"guest", b"staff"])), calls("read"))
 @pytest.mark.slow
 @FEW
 @given(scenarios(*USES))
-def test_a_sound_application_survives_any_scenario(scenario: Any) -> None:
+def test_a_correct_application_survives_any_scenario(scenario: Any) -> None:
     play(scenario, Cluster(seed=1, application=Counter))
 
 

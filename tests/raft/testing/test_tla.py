@@ -140,7 +140,7 @@ def test_an_election_is_traced_in_the_order_of_the_specification() -> None:
     assert names.index("ReceiveAppendEntriesResponse", begun) < names.index("Commit", begun)
 
 
-def test_what_is_received_is_shown_before_it_is_handled() -> None:
+def test_a_received_message_is_traced_before_it_is_handled() -> None:
     traced = Traced()
     traced.cluster.elect("n2")
 
@@ -153,7 +153,7 @@ def test_what_is_received_is_shown_before_it_is_handled() -> None:
     assert asked["msg"]["term"] == 2
 
 
-def test_whatever_is_received_was_sent() -> None:
+def test_every_received_message_was_sent() -> None:
     sent: list[dict[str, Any]] = []
     for event in busy().events:
         if event["name"].startswith("Send"):
@@ -213,7 +213,7 @@ def test_a_restart_is_one_step() -> None:
     assert names.count("BecomeFollower") == 1
 
 
-def test_what_a_crashed_server_sent_is_on_its_way() -> None:
+def test_messages_from_a_crashed_server_remain_in_flight() -> None:
     traced = Traced()
     leader = traced.cluster.elect()
     traced.cluster.propose(b"x")
@@ -323,7 +323,7 @@ def test_a_change_is_traced_in_etcds_terms() -> None:
     ]
 
 
-def test_a_new_member_has_begun_even_if_it_hears_of_nothing() -> None:
+def test_a_new_member_is_initialised_even_if_it_receives_nothing() -> None:
     traced = Traced()
     cluster = traced.cluster
     cluster.elect("n1")
@@ -364,13 +364,13 @@ def test_a_snapshot_counts_with_its_last_chunk() -> None:
     assert all(each["msg"]["index"] == 0 < each["msg"]["entries"] for each in snapshots)
 
 
-def test_what_the_specification_lacks_is_switched_off() -> None:
+def test_features_that_the_specification_lacks_are_disabled() -> None:
     config = Traced(config=Config(pre_vote=True)).cluster.config
 
     assert (config.pre_vote, config.check_quorum) == (False, False)
 
 
-def test_votes_tell_nobody_what_is_committed() -> None:
+def test_votes_do_not_propagate_the_commit_index() -> None:
     traced = Traced()
     cluster = traced.cluster
     cluster.elect("n1")

@@ -41,7 +41,7 @@ SNAPSHOT = Snapshot(6, 2, Configuration(("n1",)), 3, b"state")
 # --- preambles
 
 
-def test_a_preamble_tells_version_log_and_segment() -> None:
+def test_a_preamble_contains_version_log_id_and_segment_number() -> None:
     preamble = encode_preamble(LOG, 7)
 
     assert len(preamble) == PREAMBLE_BYTES

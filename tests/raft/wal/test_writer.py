@@ -72,7 +72,7 @@ def test_nothing_is_appended_before_its_segment_is_durable(
     assert call(writer)
 
 
-def test_what_is_still_to_come_is_not_durable() -> None:
+def test_a_future_record_is_not_durable() -> None:
     writer = begun()
 
     with pytest.raises(ValueError, match="record 2 has not been written yet"):
@@ -173,7 +173,7 @@ def test_a_log_continues_with_its_own_id_and_number() -> None:
         ([some(1, b"a", b"b"), some()], 2),
     ],
 )
-def test_a_segment_tells_up_to_where_the_log_goes(persists: list[Persist], last_index: int) -> None:
+def test_a_segment_records_the_end_of_the_log(persists: list[Persist], last_index: int) -> None:
     writer = begun()
     for persist in persists:
         writer.append(persist)
@@ -276,7 +276,7 @@ def test_every_crash_leaves_a_prefix_with_all_that_was_reported(seed: int) -> No
 
 
 @pytest.mark.slow
-def test_a_crash_after_any_operation_of_one_life_is_survived(seed: int) -> None:
+def test_a_log_survives_a_crash_after_any_operation(seed: int) -> None:
     def lived(stop_at: int | None) -> tuple[SimulatedDisk, PersistModel, int]:
         disk = SimulatedDisk(Random(seed), sector=64)
         disk.stop_at = stop_at

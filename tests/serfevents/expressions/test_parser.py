@@ -48,7 +48,7 @@ def refused_vectors() -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("case", refused_vectors(), ids=lambda case: ascii(case["expression"]))
-def test_what_go_refuses_is_refused_for_its_reason(case: dict[str, Any]) -> None:
+def test_expressions_that_go_rejects_are_rejected_for_the_same_reason(case: dict[str, Any]) -> None:
     assert refusal(case["expression"]) in REASONS[case["refused"]]
 
 
@@ -122,7 +122,7 @@ def test_every_reason_of_go_is_among_the_vectors() -> None:
         "\x00\n\u212a\ufffd",
     ],
 )
-def test_what_go_accepts_is_accepted(expression: str) -> None:
+def test_expressions_that_go_accepts_are_accepted(expression: str) -> None:
     assert refusal(expression) == ""
 
 
@@ -202,7 +202,7 @@ def test_what_go_accepts_is_accepted(expression: str) -> None:
         ("a\udcff", "invalid-utf8"),
     ],
 )
-def test_what_go_refuses_has_a_reason(expression: str, reason: str) -> None:
+def test_an_invalid_expression_is_rejected_with_a_reason(expression: str, reason: str) -> None:
     assert refusal(expression) == reason
 
 

@@ -26,7 +26,7 @@ def matching_vectors() -> list[dict[str, Any]]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", matching_vectors(), ids=lambda case: ascii(case["expression"]))
-def test_what_matches_in_go_matches(case: dict[str, Any]) -> None:
+def test_matching_agrees_with_go(case: dict[str, Any]) -> None:
     expression = compile_expression(case["expression"])
 
     assert {text: expression.search(text) for text in case["texts"]} == case["texts"]
@@ -101,7 +101,7 @@ def test_an_expression_shows_itself() -> None:
     assert repr(expression) == "TagExpression('^a')"
 
 
-def test_what_go_refuses_is_no_expression() -> None:
+def test_an_expression_that_go_rejects_raises() -> None:
     with pytest.raises(InvalidExpression) as refused:
         compile_expression(r"(a)\1")
 
@@ -132,7 +132,7 @@ LONGEST = "b" + "a" * 489
         "[ab]*a[ab]{480}c",
     ],
 )
-def test_what_makes_others_go_back_takes_few_steps_more_than_it_has_instructions(
+def test_backtracking_patterns_take_about_one_step_per_instruction(
     expression: str, text: str
 ) -> None:
     compiled = compile_expression(expression)
@@ -147,7 +147,7 @@ def test_what_makes_others_go_back_takes_few_steps_more_than_it_has_instructions
     "expression",
     [r"^([a-z]+(-[a-z0-9]+)*\.)+[a-z]+$", "^.*foo.*bar.*$", "^(a|b)*[^a]$", "(?i)^[a-z]*-x$"],
 )
-def test_what_people_write_is_far_from_the_limit(expression: str) -> None:
+def test_typical_expressions_stay_far_below_the_step_limit(expression: str) -> None:
     _, steps = compile_expression(expression).outcome(LONGEST)
 
     assert steps <= STEPS_MAX / 4

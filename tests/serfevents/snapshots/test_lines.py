@@ -135,7 +135,7 @@ def test_the_longest_name_fits_a_line() -> None:
 
 
 @given(st.binary(max_size=60) | st.from_regex(rb"(not-)?alive: .*", fullmatch=False))
-def test_what_was_read_can_be_written_and_read_again(line: bytes) -> None:
+def test_a_parsed_line_round_trips(line: bytes) -> None:
     line = line.replace(b"\n", b" ")
     try:
         record = decode_line(line)

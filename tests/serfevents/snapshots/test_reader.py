@@ -94,7 +94,7 @@ def test_a_leave_counts_unless_one_asks_otherwise() -> None:
     assert reader.restored() == read(SECOND_AGENT)
 
 
-def test_a_leave_is_overlooked_by_who_rejoins() -> None:
+def test_a_leave_is_ignored_when_rejoining_after_leave() -> None:
     restored = read(SECOND_AGENT, rejoin_after_leave=True)
 
     assert restored.recovered == Recovered((TWO, ONE), 2, 1, 1)

@@ -51,7 +51,7 @@ def written(snapshot: Snapshot, *records: Record) -> bytes:
     return b"".join(map(snapshot.append, records))
 
 
-def test_a_life_is_written_as_serf_writes_it() -> None:
+def test_a_members_history_is_written_as_serf_writes_it() -> None:
     life: list[Record] = [N1, N2, Clock(4), EventClock(6), EventClock(6), EventClock(5)]
     life += [QueryClock(9), NotAlive("n2"), Clock(10), Alive("n6", ("2001:db8::1", 1))]
     life += [N1, NotAlive("n2"), NotAlive("n1"), Clock(20), Leave(), N1]
@@ -74,7 +74,7 @@ def test_a_file_is_compacted_when_serf_compacts_it() -> None:
     assert snapshot.size == len(file)
 
 
-def test_what_says_nothing_new_is_not_written() -> None:
+def test_redundant_records_are_not_written() -> None:
     snapshot = Snapshot()
     first = written(snapshot, N1, Clock(5), EventClock(6), QueryClock(7))
 
@@ -95,7 +95,7 @@ def test_a_member_at_another_address_is_written_again() -> None:
     assert read(file).recovered.alive == (moved,)
 
 
-def test_after_a_leave_only_our_own_clock_is_written_until_we_resume() -> None:
+def test_after_a_leave_only_the_local_clock_is_written_until_resumed() -> None:
     snapshot = Snapshot()
     written(snapshot, N1, Clock(1), Leave())
 
@@ -240,9 +240,7 @@ RECORDS = st.lists(
 
 
 @given(RECORDS, st.booleans(), st.sampled_from([0, 60, 10_000]))
-def test_what_was_written_is_what_is_read(
-    records: list[Record], rejoin: bool, size_min: int
-) -> None:
+def test_written_records_are_read_back(records: list[Record], rejoin: bool, size_min: int) -> None:
     snapshot = Snapshot(size_min=size_min, rejoin_after_leave=rejoin)
     file = b""
     for record in records:

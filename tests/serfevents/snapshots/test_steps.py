@@ -246,7 +246,7 @@ def written_where_it_stands(content: bytes) -> list[Step]:
 @pytest.mark.parametrize(
     "steps", [as_serf_does, renamed_before_it_is_synced, written_where_it_stands]
 )
-def test_other_orders_lose_the_file_so_the_disk_can_tell(
+def test_the_simulated_disk_exposes_unsafe_step_orders(
     steps: Callable[[bytes], list[Step]],
 ) -> None:
     disk = Disk()
@@ -261,7 +261,7 @@ def test_other_orders_lose_the_file_so_the_disk_can_tell(
 
 
 @pytest.mark.slow
-def test_what_serf_s_own_order_loses_is_found_by_our_start() -> None:
+def test_startup_recovers_a_file_that_serfs_step_order_would_lose() -> None:
     disk = Disk()
     content = lived(disk).compacted()
 

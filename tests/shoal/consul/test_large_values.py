@@ -22,7 +22,7 @@ VALUE = b"v" * 900_000
 
 
 @pytest.mark.slow
-def test_what_the_limits_allow_is_written_read_and_restored() -> None:
+def test_values_within_the_limits_are_written_read_and_restored() -> None:
     with testing.server(kv_max_value_size=1_000_000, txn_max_req_len=1_300_000) as consul:
         key, txn = f"{consul.url}/v1/kv/a", f"{consul.url}/v1/txn"
         write = {"KV": {"Verb": "set", "Key": "b", "Value": b64encode(VALUE).decode()}}

@@ -126,7 +126,7 @@ def health(url: str, node: str) -> list[str]:
     return [each["Status"] for each in ask(f"{url}/v1/health/node/{node}")]
 
 
-def test_a_serf_agent_is_a_healthy_member_of_our_pool(ours: Server, tmp_path: Path) -> None:
+def test_a_serf_agent_is_a_healthy_member_of_a_shoal_pool(ours: Server, tmp_path: Path) -> None:
     required(SERF, "serf", "serf")
     them = Agent("them", tmp_path)
     try:

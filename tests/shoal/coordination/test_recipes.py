@@ -770,7 +770,7 @@ def blocking(tmp_path):
         yield node
 
 
-def test_a_client_without_the_key_is_told_about_encryption():
+def test_a_client_without_the_key_gets_an_error_that_mentions_encryption():
     with (
         shoal.sync.Member("a", bind="127.0.0.1:0", key=bytes(16)) as member,
         shoal.sync.Node("b", bind="127.0.0.1:0", join=member.address, timeout=0.3) as node,

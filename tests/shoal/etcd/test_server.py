@@ -88,7 +88,7 @@ def test_a_watch_reports_changes_from_a_revision_on(client: Client) -> None:
 
 
 @pytest.mark.slow
-def test_thousands_of_watches_may_be_asked_for_at_once(client: Client) -> None:
+def test_thousands_of_watches_may_be_requested_concurrently(client: Client) -> None:
     asking = Asking(*[create(b"idle/%d" % number) for number in range(3000)])
     responses = client.stream("Watch/Watch", asking)
 

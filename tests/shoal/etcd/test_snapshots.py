@@ -152,7 +152,9 @@ def test_a_file_that_is_not_a_snapshot_is_rejected(data: bytes) -> None:
 
 
 @pytest.mark.interop
-def test_three_servers_begin_with_a_snapshot_and_a_real_etcd_reads_theirs(tmp_path: Path) -> None:
+def test_three_servers_restore_a_snapshot_and_a_real_etcd_reads_their_snapshot(
+    tmp_path: Path,
+) -> None:
     required(shutil.which("etcdctl"), "etcdctl", "etcd-client")
     snapshot = tmp_path / "snapshot"
     snapshot.write_bytes(gzip.decompress(SNAPSHOT.read_bytes()))

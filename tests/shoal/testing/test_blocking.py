@@ -395,7 +395,7 @@ def test_hosts_may_share_a_module_with_locks() -> None:
         (lambda: _thread.interrupt_main(), 130),  # noqa: PLW0108 - the simulated one
     ],
 )
-def test_a_program_may_end_at_once(end: Callable[[], None], code: int) -> None:
+def test_a_program_may_exit_immediately(end: Callable[[], None], code: int) -> None:
     """As those do who have lost a lock."""
 
     def program() -> None:
@@ -408,7 +408,7 @@ def test_a_program_may_end_at_once(end: Callable[[], None], code: int) -> None:
     assert (0.5 * (code == 3), "n1", f"ends with exit code {code}") in cluster.story
 
 
-def test_an_async_program_may_end_at_once() -> None:
+def test_an_async_program_may_exit_immediately() -> None:
     async def program() -> None:
         os._exit(0)
 

@@ -37,7 +37,9 @@ async def count(name: str, address: str, *others: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_failure_tells_how_to_repeat_it(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_failure_report_shows_how_to_reproduce_it(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     async def test(cluster: Cluster) -> None:
         await cluster.run(count, virtual_minutes=1)
         assert len(cluster.printed) == len(set(cluster.printed))
