@@ -1,23 +1,25 @@
-"""Serf's user events, queries, membership intents, tags and keys: a sans-I/O state machine.
+"""A sans-I/O state machine for Serf's user events, queries, membership, tags and gossip keys.
 
 `SerfEvents` implements Serf's wire format and is independent of the transport. The caller passes
 memberlist's outputs to `SerfEvents` as inputs, and turns the outputs of `SerfEvents` into
 memberlist calls. Every Shoal state machine follows this contract:
 
 1. *Inputs* change state, take `now` as their last positional argument and return None or a
-   handle. *Queries* are pure. `poll` pops one output.
+   handle, such as a query's number. Read-only methods and properties have no side effects. `poll`
+   removes and returns one output.
 2. After every input, or a batch of inputs, call `poll` until it returns None. Polling late delays
    outputs but never loses them.
-3. Then sleep until `next_timeout` and call `handle_timeout`: an early call does nothing, and a late
-   call fires each timer once.
+3. At the time that `next_timeout` returns, call `handle_timeout`. An early call does nothing, and a
+   late call fires each due timer only once.
 4. `now` is in seconds on any monotonic clock; if `now` decreases, the highest earlier value is used
    instead.
 5. The same arguments, seed and inputs give the same outputs, byte for byte.
 6. The caller executes the *effects*, which may fail: `Broadcast`, `SendReply`, `UpdateMeta`,
    `ChangeKeyring`, `Reconnect`, `Rejoin`, `LeaveMembership` and `Remember`. Every other output is
    an *event* for the application.
-7. Input from a peer never raises: it is either processed, or dropped with an event and a counter.
-8. An invalid call raises before any state has changed.
+7. Input from a peer never raises an exception. Input that cannot be processed is dropped, reported
+   in an event and counted in the statistics.
+8. An invalid call raises an exception before any state has changed.
 9. Every queue has a named limit in `Config`.
 10. Inputs are ignored after `shutdown`, after a lost name conflict, and between `Left` and
     `rejoin`.
@@ -27,8 +29,8 @@ the outputs. Serf's features are implemented in `user_events`, `queries` (outgoi
 `answers` (incoming queries), `membership`, `roster`, `keys`, `rotation` and `conflict`. These
 modules share the state in `core`. `serfevents.wire` encodes the messages. `serfevents.expressions`
 implements the regular expressions of tag filters. `serfevents.snapshots` implements the snapshot
-file, which stores the record of each `Remember` effect. `serfevents.testing` is a simulator for
-your own code.
+file, which persists the known members and Lamport clocks that `Remember` effects report.
+`serfevents.testing` provides a simulated cluster for testing code that uses `SerfEvents`.
 
 In this example, member `a` fires an event, and the code passes the broadcast to member `b`:
 

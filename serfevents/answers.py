@@ -2,8 +2,8 @@
 
 This module owns the buffer that detects duplicate queries, and the queries that await the
 application's response. A response is sent directly to the query's originator, and also through
-other members if the query has a relay factor. Other members' responses are relayed to known members
-only.
+other members if the query has a relay factor. This member relays another member's response only if
+the destination is a known member.
 
 Source: serf/serf.go handleQuery, serf/event.go Query.Respond, serf/query.go relayResponse.
 """
@@ -61,8 +61,9 @@ class QueryBuffer:
     """The IDs of the queries with the most recent Lamport times, for duplicate detection.
 
     Attributes:
-        ltime_min: Queries with an earlier Lamport time are too old. The value never decreases.
-        count: The number of remembered queries.
+        ltime_min: The lowest Lamport time that is accepted; `add` returns `TOO_OLD` for earlier
+            queries. The value never decreases.
+        count: The number of query IDs in the buffer.
     """
 
     __slots__ = ("_ids_max", "_slots", "_times", "count", "ltime_min")
@@ -100,9 +101,10 @@ class QueryBuffer:
         return NEW
 
     def _make_room(self, ltime: int) -> bool:
-        """Evict the oldest queries before `ltime`; return whether there is room for one more.
+        """Evict the oldest query IDs; return whether the buffer has room for one more ID.
 
-        Eviction continues until an eighth of the buffer is free.
+        Only queries with a Lamport time below `ltime` are evicted. Eviction stops when an eighth of
+        the buffer is free.
         """
         goal = self._ids_max - self._ids_max // 8 - 1
         older = sorted((at, index) for index, (at, _) in self._slots.items() if at < ltime)
@@ -135,10 +137,10 @@ class Answers:
     """Processes incoming queries, and sends the responses.
 
     Attributes:
-        buffer: Detects duplicate queries.
-        queries: Receives the responses to this member's queries.
-        internal: The handlers of Serf's internal queries, by name without the prefix. Each handler
-            is called with the query's local number and the query.
+        buffer: The IDs of recently received queries, for duplicate detection.
+        queries: The component to which responses to this member's own queries are delivered.
+        internal: The handlers of Serf's internal queries, by query name without the `_serf_`
+            prefix. Each handler is called with the query's local number and the query.
     """
 
     __slots__ = ("_core", "_pending", "_roster", "buffer", "internal", "queries")
@@ -159,7 +161,7 @@ class Answers:
         return len(self._pending)
 
     def receive(self, payload: bytes, source: Source) -> bool:
-        """Process a query of another member; return whether it was new.
+        """Process and re-gossip a received query; return False if it is a duplicate or is dropped.
 
         Raises:
             DecodeError: `payload` is malformed.
@@ -194,7 +196,11 @@ class Answers:
         self._process(query, None)
 
     def _process(self, query: Query, source: Source) -> None:
-        """Acknowledge and report a query if it selects this member; handle an internal query."""
+        """Handle a query if its filters select this member.
+
+        The query is acknowledged if it requests an acknowledgement. An internal query is passed to
+        its handler, and any other query is emitted as `QueryReceived`.
+        """
         core = self._core
         count_name(core.stats.query_names, query.name, core.config.counted_names_max)
         core.stats.queries += 1
@@ -244,7 +250,8 @@ class Answers:
         """Return the local number of `query`, a `QueryReceived` event that this member emitted.
 
         Raises:
-            UnknownQuery: The number belongs to a different query at this member.
+            UnknownQuery: This member has stored a different query under the number `query.query`,
+                which means that another member emitted the event.
         """
         pending = self._pending.get(query.query)
         if pending is not None and (pending.query.ltime, pending.query.id) != (
@@ -255,11 +262,11 @@ class Answers:
         return query.query
 
     def respond(self, number: int, payload: bytes) -> None:
-        """Respond to a query, once.
+        """Send `payload` as the only response to the received query with the local `number`.
 
         Raises:
             UnknownQuery: The query is unknown, already has a response, or has expired.
-            PayloadTooLarge: The encoded response exceeds the size limit.
+            PayloadTooLarge: The encoded response exceeds `query_response_size_limit`.
         """
         pending = self._pending.get(number)
         if pending is None:
@@ -285,7 +292,7 @@ class Answers:
             self._core.stats.reject("answer-too-large")
 
     def size_of(self, query: Query, payload: bytes) -> int:
-        """Return the size of a response in bytes."""
+        """Return the encoded size, in bytes, of a response to `query` that carries `payload`."""
         return len(self._encode(query, 0, payload))
 
     def _encode(self, query: Query, flags: int, payload: bytes) -> bytes:
@@ -293,7 +300,7 @@ class Answers:
         return encode_query_response(response)
 
     def _send(self, query: Query, message: bytes) -> None:
-        """Send a response to the query's sender, and to the members that relay it."""
+        """Send a response to the query's originator, directly and through any relaying members."""
         core = self._core
         if query.source == core.name:
             self._deliver(message, None)
@@ -315,11 +322,11 @@ class Answers:
                 core.reply(helper.member.address, helper.member.name, wrapped)
 
     def _helpers(self, query: Query) -> list[Entry]:
-        """Choose the members that relay a response.
+        """Choose up to `query.relay_factor` random alive members to relay a response.
 
-        Deviation: the originator is chosen only if there is no other member. Serf may choose the
-        originator like any other member, and the relayed copy then takes the same path as the
-        direct response.
+        Deviation: the query's originator is chosen only if no other member can relay. Serf may
+        choose the originator like any other member, and the relayed copy then takes the same path
+        as the direct response.
         """
         own, asker = self._core.name, query.source
 
@@ -340,7 +347,8 @@ class Answers:
         """Relay another member's response to a known member.
 
         Raises:
-            DecodeError: `payload` is not a response that may be relayed.
+            DecodeError: `payload` is malformed, contains no query response, is too large, or has a
+                destination that is not a known member.
         """
         core = self._core
         relay = decode_relay(payload)
@@ -381,7 +389,7 @@ class Answers:
         return (name, 0) if name else None
 
     def _find(self, name: str, address: Address) -> Entry | None:
-        """Return the entry of the member at `address`, or None if there is no such member.
+        """Return the member table's entry for the member at `address`, or None if there is none.
 
         If `name` is not empty, the member must also have that name.
         """

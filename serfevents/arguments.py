@@ -11,12 +11,13 @@ from typing import Any, Final
 from serfevents.members import VALID_NAME_SIZE_MAX, pack_ip, unpack_ip
 from serfevents.records import Address
 
-#: Maximum absolute value of a time in seconds; larger floats are too coarse for deadlines.
+#: Maximum absolute value of a time in seconds; larger floats do not have enough precision for
+#: deadlines.
 TIME_MAX: Final = 1e12
 
 
 def check_type(value: object, kind: type[Any], what: str) -> None:
-    """Reject a value of the wrong class; `what` is the value's name in the message."""
+    """Raise TypeError unless `value` is a `kind`; `what` names the value in the error message."""
     if not isinstance(value, kind):
         raise TypeError(f"{what} must be a {kind.__name__}, not {type(value).__name__}")
 
@@ -32,14 +33,14 @@ def own_stream(rng: Random, name: str) -> Random:
 
 
 def check_bytes(value: bytes, what: str) -> bytes:
-    """Return `value`, which must be bytes; `what` is the value's name in the message."""
+    """Return `value`, or raise TypeError if it is not bytes; `what` names it in the error."""
     if not isinstance(value, bytes):
         raise TypeError(f"{what} must be bytes, not {type(value).__name__}")
     return value
 
 
 def check_text(value: str, what: str) -> str:
-    """Return `value`, which must be a string; `what` is the value's name in the message."""
+    """Return `value`, or raise TypeError if it is not a string; `what` names it in the error."""
     if not isinstance(value, str):
         raise TypeError(f"{what} must be a string, not {type(value).__name__}")
     return value
@@ -54,9 +55,10 @@ def check_name(name: str) -> str:
 
 
 def check_keys(keys: object) -> None:
-    """Reject `keys` unless it is None or a function.
+    """Raise TypeError unless `keys` is None or a function.
 
-    A function is required so that the state machine always reads the current keys.
+    A function is required so that the state machine always reads the current gossip encryption
+    keys.
     """
     if keys is not None and not callable(keys):
         raise TypeError(
@@ -65,14 +67,14 @@ def check_keys(keys: object) -> None:
 
 
 def check_record(name: str, meta: bytes, versions: bytes) -> None:
-    """Reject a member's record with a field of the wrong type."""
+    """Raise TypeError unless a member's `name` is a string and `meta` and `versions` are bytes."""
     check_text(name, "name")
     check_bytes(meta, "meta")
     check_bytes(versions, "versions")
 
 
 def check_address(address: Address) -> Address:
-    """Return the advertised address, in the canonical form that peers send.
+    """Validate this member's advertised address, and return it with the IP in canonical form.
 
     >>> check_address(("2001:DB8::0001", 7946)), check_address(("::ffff:10.0.0.1", 7946))
     (('2001:db8::1', 7946), ('10.0.0.1', 7946))
@@ -90,13 +92,16 @@ def check_address(address: Address) -> Address:
 
 
 def check_relay_factor(relay_factor: int) -> None:
-    """Reject a relay factor that does not fit in the one byte that the wire format has for it."""
+    """Raise ValueError unless `relay_factor` is an integer from 0 to 255 (one byte on the wire)."""
     if not isinstance(relay_factor, int) or not 0 <= relay_factor <= 255:
         raise ValueError(f"relay_factor must be a number from 0 to 255, not {relay_factor!r}")
 
 
 def check_time(now: float) -> float:
-    """Return `now`, which must be small enough for a float to resolve milliseconds."""
+    """Return `now`, after checking that it is a number between `-TIME_MAX` and `TIME_MAX`.
+
+    Within this range, a float has millisecond precision.
+    """
     if type(now) is not float and not isinstance(now, (int, float)):
         raise TypeError(f"now must be a number of seconds, not {type(now).__name__}")
     if not -TIME_MAX <= now <= TIME_MAX:

@@ -1,9 +1,10 @@
-"""Flow control for the events, or the queries, that are still spreading through the cluster.
+"""Flow control for the user events or queries that are still being gossiped.
 
 A member recognises duplicates only within a window of the newest Lamport times, and drops every
-older message. Each new message advances that window, so a large burst would push its own first
-messages out of the window before they arrive. `Backlog` records which Lamport times are in flight,
-so that the state machine can reject a new message that would displace an in-flight message.
+older message. Each new message advances that window, so the first messages of a large burst could
+already be too old when they reach a member. `Backlog` records which Lamport times are in flight, so
+that the state machine can reject a new message that would move the window past an in-flight
+message.
 
 Deviation: Serf accepts such a burst and loses part of it.
 """
@@ -15,12 +16,13 @@ from attrs import define, field
 
 @define
 class _Slot:
-    """The messages of one Lamport time.
+    """The gossip progress of the user events or queries that share one Lamport time.
 
     Attributes:
         ltime: The Lamport time.
-        queued: Numbers of the broadcasts that this member has not finished sending.
-        settled_at: When other members are expected to have finished forwarding the messages.
+        queued: The numbers that identify the broadcasts that this member has not finished sending.
+        settled_at: The time, in seconds on the caller's clock, by which other members are expected
+            to have finished forwarding the messages.
     """
 
     ltime: int
@@ -49,7 +51,7 @@ class Backlog:
         self.expired: dict[int, None] = {}
 
     def add(self, number: int, ltime: int) -> None:
-        """Record a queued broadcast whose Lamport time is within the window."""
+        """Record a queued broadcast; `ltime` must be within the duplicate-detection window."""
         self._slot(ltime).queued[number] = None
         self.queued[number] = ltime
 
@@ -72,7 +74,8 @@ class Backlog:
     def has_room(self, ltime: int, now: float) -> bool:
         """Return whether a new message with Lamport time `ltime` may be sent.
 
-        The result is False if the new message would push an in-flight message out of the window.
+        The result is False if the new message would move the receivers' duplicate-detection window
+        past a message that is still being gossiped.
         """
         slot = self._slots.get(ltime % self._window)
         if slot is None or slot.ltime != ltime - self._window:

@@ -1,8 +1,9 @@
 """Coalesce member changes and user events that occur in quick succession.
 
-This module owns the coalescing rules for member changes and for user events, and the coalescing
-window. The window closes when nothing has arrived for the quiescent period, or when the coalescing
-period has passed since the window opened.
+This module buffers member changes and user events during a time window, and reports only the newest
+of them when the window closes. The window closes when nothing has arrived for
+`Config.quiescent_period`, or when `Config.coalesce_period` has passed since the window opened. For
+user events, the settings have the prefix `user_`.
 
 Source: serf/coalesce.go, coalesce_member.go, coalesce_user.go.
 """
@@ -19,7 +20,10 @@ from serfevents.wire.messages import UserEvent
 
 
 class Window:
-    """Calls `flush` when the coalescing window closes.
+    """A timer that calls `flush` at the end of a time window in which events are coalesced.
+
+    The window closes `period` seconds after it opened, or earlier if nothing arrives for
+    `quiescent` seconds.
 
     A new change or event does not reschedule the timer; only its arrival time is recorded. The
     deadline is recomputed when the timer fires.
@@ -46,7 +50,7 @@ class Window:
             self._arm()
 
     def shut(self) -> None:
-        """Close the window without calling `flush`, because there is nothing to report."""
+        """Close the coalescing window and cancel its timer, without calling `flush`."""
         self._core.timers.cancel(self._timer)
         self._timer = None
 
@@ -80,7 +84,7 @@ class MemberChanges:
         return len(self._gathered)
 
     def add(self, change: Change, member: Member) -> None:
-        """Add a change, which replaces the member's earlier change."""
+        """Buffer a change of `member`, replacing any change that is already buffered for it."""
         self._gathered[member.name] = change, member
 
     def flush(self) -> list[MembersChanged]:

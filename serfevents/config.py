@@ -1,8 +1,8 @@
-"""The settings of a member's events layer, with their units, defaults and sources.
+"""The settings of `SerfEvents`, with their units and defaults.
 
 Validation happens on construction, so every `Config` is valid.
 
-Source: serf/config.go; the agent's own defaults are in `Config.agent`.
+Source: serf/config.go; `Config.agent` returns the defaults of the `serf agent` command.
 """
 
 from __future__ import annotations
@@ -53,13 +53,13 @@ def _count(low: int, high: int) -> _Check:
 
 @frozen(kw_only=True)
 class Config:
-    """The settings of one member's events layer. Durations are in seconds, sizes in bytes.
+    """The settings of one member's `SerfEvents`. Durations are in seconds, sizes in bytes.
 
     Attributes:
         protocol_version: Serf's protocol version, 2 to 5. Below version 3, only the tag `role` is
             sent. Below version 4, there are no queries.
-        gossip_interval: The gossip interval of the membership layer; query timeouts are multiples
-            of this interval.
+        gossip_interval: The gossip interval that memberlist is configured with; query timeouts are
+            multiples of this interval.
         event_buffer: The size of the user event buffer, in Lamport times. The events of this many
             recent Lamport times are stored for duplicate detection and replay. A peer with a larger
             buffer may replay events that this member has already evicted.
@@ -74,8 +74,9 @@ class Config:
         query_response_size_limit: Maximum encoded size of the responses that this member sends. For
             other members' responses that this member relays, the limit is this value or 2048 bytes,
             whichever is larger.
-        query_timeout_mult: Default timeout of a query: `query_timeout_mult` x `gossip_interval` x
-            ceil(log10(n + 1)).
+        query_timeout_mult: The multiplier of the default query timeout, which is
+            `query_timeout_mult` x `gossip_interval` x ceil(log10(n + 1)) for n alive or leaving
+            members.
         open_queries_max: Maximum number of this member's queries that await responses.
         pending_queries_max: Maximum number of received queries that await this member's response;
             the oldest queries are evicted first.
@@ -83,8 +84,9 @@ class Config:
         reap_interval: Interval between checks for failed and left members to remove.
         reconnect_interval: Interval between attempts to contact a failed member; 0 disables the
             attempts.
-        reconnect_timeout: How long a failed member is remembered.
-        tombstone_timeout: How long a member that left is remembered.
+        reconnect_timeout: How long a failed member stays in the member list, and is eligible for
+            reconnection attempts.
+        tombstone_timeout: How long a member that left stays in the member list.
         recent_intent_timeout: How long a join or leave intent about an unknown member is stored.
         recent_intents_max: Maximum number of stored intents about unknown members; the oldest
             intents are evicted first.
@@ -92,10 +94,11 @@ class Config:
             first.
         flap_timeout: A member that rejoins within this time after failing is counted as flapping.
         broadcast_timeout: Maximum time to wait for this member's leave intent to be sent.
-        leave_propagate_delay: Time to wait at the end of a leave, so that the leave can propagate
-            through the cluster.
+        leave_propagate_delay: Time to wait after memberlist's leave has completed, so that the
+            other members can learn that this member has left.
         queue_depth_max: Maximum number of queued broadcasts of one kind (intents, queries, events).
-            At the limit, local messages are rejected and other members' messages are not forwarded.
+            At the limit, this member's new messages are rejected with `QueueFull`, and other
+            members' messages are not forwarded.
         queue_depth_min: If not 0, `queue_depth_max` is ignored, and the queue limit is the larger
             of this value and twice the number of members.
         coalesce_period: Maximum time for which membership changes are coalesced; 0 reports each
@@ -104,9 +107,10 @@ class Config:
             has arrived for this long.
         user_coalesce_period: Like `coalesce_period`, for user events that allow coalescing.
         user_quiescent_period: Like `quiescent_period`, for user events that allow coalescing.
-        coalesced_max: Maximum number of members, or of user events, in one coalescing window. At
-            the limit, the window closes early.
-        name_conflict_vote: Whether a conflict over this member's name is resolved by a vote.
+        coalesced_max: Maximum number of member changes, or of user events, that are buffered for
+            coalescing. At the limit, the buffered changes or events are reported immediately.
+        name_conflict_vote: Whether to let the cluster vote on which member keeps the name if
+            another member claims this member's name.
         remember_interval: Interval at which the Lamport clocks are saved to the snapshot. A
             `Remember` effect is emitted only for a clock that has advanced.
         snapshot: Whether to emit `Remember` effects, which carry the records for the snapshot file.
@@ -114,7 +118,8 @@ class Config:
         ltime_jump_max: Maximum amount by which a received Lamport time may exceed the local clock.
             A message with a larger time is rejected, because a few such jumps would advance every
             member's clock to its 64-bit maximum.
-        recent_payloads_max: Number of recent payloads kept to detect duplicates without decoding.
+        recent_payloads_max: Maximum number of recently received gossip messages that are kept to
+            detect duplicates without decoding them.
         counted_names_max: Maximum number of distinct event names, and of distinct query names, that
             `Stats` counts individually.
     """

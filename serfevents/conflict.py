@@ -1,8 +1,9 @@
 """Reports name conflicts, and resolves a conflict over the local name with a vote.
 
-This module owns both sides of the vote. In the vote, every other member responds with the address
-that it has recorded for the name. This member keeps the name if a majority reports this member's
-address.
+A name conflict occurs when two members announce the same name from different addresses. This module
+both starts votes and responds to other members' votes. To start a vote, this member sends a query,
+to which every other member responds with the address that it has recorded for the name. This member
+keeps the name if a majority of the responses report this member's address.
 
 Deviation: if no member responds, this member keeps its name. In Serf, a member that gets no
 responses loses the vote, so a partition can shut down both conflicting members.
@@ -33,7 +34,10 @@ CONFLICT: Final = "conflict"
 
 
 class NameConflicts(Collector):
-    """Reports conflicts, starts and responds to votes, and calls `lost` if the name is lost."""
+    """Reports member name conflicts, and starts and responds to the votes that resolve them.
+
+    The callback `lost` is called if this member loses the vote on its own name.
+    """
 
     expects_self = False
 
@@ -55,7 +59,11 @@ class NameConflicts(Collector):
         answers.internal[CONFLICT] = self._answer
 
     def seen(self, name: str, other: Address) -> None:
-        """Report that the known name `name` was also announced from the address `other`."""
+        """Emit `NameConflictSeen` if the known member `name` was announced from another address.
+
+        If `name` is this member's name, also start a vote, if voting is enabled and no vote is in
+        progress.
+        """
         entry = self._roster.get(name)
         if entry is None or entry.member.address == other:
             return
@@ -80,7 +88,7 @@ class NameConflicts(Collector):
             self._voting = False
 
     def answered(self, query: int, source: str, payload: bytes) -> None:  # noqa: ARG002
-        """Count a vote."""
+        """Count one member's response to the name conflict query as a vote."""
         try:
             response = decode_conflict_response(payload)
         except DecodeError as error:
@@ -95,7 +103,10 @@ class NameConflicts(Collector):
         self._ours += response.address == own.member.address
 
     def finished(self, outcome: QueryFinished) -> None:  # noqa: ARG002
-        """Decide the conflict from the votes."""
+        """Emit `NameConflictDecided`, and call `lost` unless this member keeps its name.
+
+        This member keeps its name if it has a majority of the votes, or if no member voted.
+        """
         self._voting = False
         kept = not self._votes or self._ours >= self._votes // 2 + 1
         self._core.emit(NameConflictDecided(kept, self._votes, self._ours))

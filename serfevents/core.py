@@ -1,7 +1,7 @@
 """State shared by all parts of a `SerfEvents`: clocks, randomness, timers, outputs, counters.
 
 This module owns the output queue, and counts the broadcasts of each kind that memberlist has not
-sent yet. It is independent of the broadcasts' contents.
+sent yet. The module does not interpret the broadcasts' payloads.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ Source = str | Address | None
 
 _PLURAL = {Kind.INTENT: "intents", Kind.QUERY: "queries", Kind.EVENT: "user events"}
 
-#: The number of gossip rounds after which a message has reached every member, per factor of ten in
-#: cluster size. Source: serf/config.go QueryTimeoutMult.
+#: A message is assumed to have reached all n members after this number of gossip rounds, multiplied
+#: by ceil(log10(n + 1)). Source: serf/config.go QueryTimeoutMult.
 SETTLE_ROUNDS = 16
 
 
@@ -112,18 +112,18 @@ class Core:
         self.outputs.append(output)
 
     def reject(self, source: Source, reason: str, detail: str = "") -> None:
-        """Count and report that a payload, or a part of it, was dropped."""
+        """Emit `PayloadRejected` for a dropped message or part of a message, and count `reason`."""
         self.stats.reject(reason)
         self.outputs.append(PayloadRejected(source, reason, detail))
 
     def reply(self, to: Address, name: str, payload: bytes) -> None:
-        """Send a payload to one member."""
+        """Emit `SendReply` to send `payload` directly to the member `name` at the address `to`."""
         self.stats.messages_sent += 1
         self.stats.bytes_sent += len(payload)
         self.outputs.append(SendReply(to, name, payload))
 
     def next_number(self) -> int:
-        """Return a new number for a query, a broadcast or a key change."""
+        """Return a new locally unique number to identify a query, broadcast or keyring change."""
         self._numbers += 1
         return self._numbers
 
@@ -151,7 +151,7 @@ class Core:
             raise QueueFull(_PLURAL[kind], limit)
 
     def require_window(self, kind: Kind) -> None:
-        """Check that a new event or query would not displace a message that is in flight.
+        """Check that a new event or query would not make an in-flight message too old to accept.
 
         Raises:
             QueueFull: The new message would advance the Lamport clock so far that receivers would
@@ -164,7 +164,7 @@ class Core:
             raise QueueFull(f"{_PLURAL[kind]} in flight", window)
 
     def rounds(self, count: int) -> float:
-        """Return the duration in seconds of `count` x ceil(log10(n + 1)) gossip rounds."""
+        """Return the seconds that `count` x ceil(log10(`member_count` + 1)) gossip rounds take."""
         return count * self.config.gossip_interval * math.ceil(math.log10(self.member_count + 1))
 
     def still_gossiped(self, kind: Kind, ltime: int) -> None:
@@ -172,12 +172,13 @@ class Core:
         self.backlogs[kind].seen(ltime, self.now + self.rounds(SETTLE_ROUNDS))
 
     def pass_on(self, kind: Kind, payload: bytes, key: str | None = None, ltime: int = 0) -> None:
-        """Forward another member's payload unchanged, unless the queue for `kind` is full.
+        """Re-gossip a received message unchanged, unless the broadcast queue for `kind` is full.
 
         Args:
             kind: The kind of the message.
             payload: The encoded message.
-            key: For an intent, the key by which a later intent supersedes this one.
+            key: For a join or leave intent, the broadcast's replacement key: a later broadcast with
+                the same key supersedes this broadcast.
             ltime: The Lamport time of an event or a query.
         """
         if self._depths[kind] >= self.depth_max:
@@ -197,7 +198,7 @@ class Core:
         return number
 
     def broadcast(self, kind: Kind, payload: bytes, key: str | None = None) -> int:
-        """Broadcast a payload and return its number."""
+        """Emit a `Broadcast` of `payload`, and return the number that identifies the broadcast."""
         self._numbers += 1
         self.waiting[self._numbers] = kind
         self._depths[kind] += 1
@@ -207,7 +208,7 @@ class Core:
         return self._numbers
 
     def broadcast_finished(self, number: int) -> bool:
-        """Record that a broadcast is no longer queued; return whether it was queued."""
+        """Record that a broadcast is no longer queued; return False if `number` is unknown."""
         kind = self.waiting.pop(number, None)
         if kind is None:
             return False
@@ -231,7 +232,11 @@ class Core:
     # --- Lamport clocks ----------------------------------------------------------------------
 
     def witness(self, clock: LamportClock, ltime: int, source: Source) -> bool:
-        """Advance `clock` past `ltime`; return False if the jump exceeds `ltime_jump_max`."""
+        """Advance `clock` past the received Lamport time `ltime`; return whether `ltime` is valid.
+
+        If `ltime` exceeds the clock by more than `ltime_jump_max`, leave the clock unchanged, emit
+        `PayloadRejected` and return False.
+        """
         if ltime < clock.time:
             return True
         if ltime - clock.time > self.config.ltime_jump_max:
@@ -247,18 +252,18 @@ class Core:
         return True
 
     def clock_moved(self) -> None:
-        """Arm the timer that persists the Lamport clocks periodically, not on every change."""
+        """Schedule saving the Lamport clocks to the snapshot, if no save is scheduled yet."""
         if self._remember_timer is None and self.config.snapshot:
             at = self.now + self.config.remember_interval
             self._remember_timer = self.timers.arm(at, self._remember_clocks)
 
     def remember(self, record: Record) -> None:
-        """Emit a record for the snapshot, if snapshots are enabled."""
+        """Emit `Remember` to append `record` to the snapshot file, if `Config.snapshot` is set."""
         if self.config.snapshot:
             self.outputs.append(Remember(record))
 
     def remember_clocks(self) -> None:
-        """Emit records for the clocks that have advanced since their last record."""
+        """Emit `Remember` for each Lamport clock that has advanced since it was last saved."""
         self.timers.cancel(self._remember_timer)
         self._remember_clocks(None)
 

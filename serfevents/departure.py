@@ -22,9 +22,9 @@ from serfevents.records import Leave
 from serfevents.roster import Roster
 from serfevents.timers import Timer
 
-#: The number of gossip rounds allowed for each queued message in step 2, per factor of ten in
-#: cluster size. This is twice the number needed by a message that fills a packet and reaches one
-#: receiver per round.
+#: The number of gossip rounds that a leaving member waits for each queued event or query. The
+#: number is multiplied by ceil(log10(n + 1)) for n members. The result is twice the number of
+#: rounds needed if the message fills a packet and is sent to one receiver per round.
 DRAIN_ROUNDS: Final = 8
 
 
@@ -40,10 +40,10 @@ class Departure:
     """Runs one graceful leave at a time.
 
     Args:
-        core: Clock, timers and outputs.
+        core: The shared state: the current time, the timers and the output queue.
         roster: The member table.
-        membership: Broadcasts the leave intent, and marks this member as left.
-        finish: Stops the state machine.
+        membership: The component that broadcasts the leave intent, and marks this member as left.
+        finish: Called to stop the state machine when the leave is complete.
     """
 
     __slots__ = ("_awaited", "_core", "_finish", "_membership", "_roster", "_step", "_timer")
@@ -66,7 +66,7 @@ class Departure:
         return self._step in (_Step.STAYING, _Step.INTENT)
 
     def begin(self) -> None:
-        """Start to leave."""
+        """Start a graceful leave: record it in the snapshot, and broadcast the leave intent."""
         core = self._core
         core.leaving = True
         core.remember_clocks()
@@ -76,24 +76,24 @@ class Departure:
         self.member_gone()
 
     def cancel(self) -> None:
-        """Abandon the leave."""
+        """Cancel the graceful leave that is in progress, if any."""
         self._enter(_Step.STAYING)
         self._core.leaving = False
 
     def member_gone(self) -> None:
-        """Stop waiting for broadcasts if no other member is left to receive them."""
+        """Stop waiting for this member's broadcasts if no other member remains to receive them."""
         if self._awaited and self._roster.active_count == 1:
             self._leave_membership()
 
     def broadcast_finished(self, number: int) -> None:
-        """Record a finished broadcast; start the next step if no awaited broadcast remains."""
+        """Record a finished broadcast; continue the leave if it was the last awaited broadcast."""
         if number in self._awaited:
             del self._awaited[number]
             if not self._awaited:
                 self._next_step(None)
 
     def membership_left(self) -> None:
-        """Start step 4, the propagation delay, after the membership layer has left."""
+        """Handle the end of memberlist's leave: wait `leave_propagate_delay`, then emit `Left`."""
         if self._step is not _Step.MEMBERSHIP:
             return
         core = self._core

@@ -29,7 +29,7 @@ class DecodeError(SerfEventsError):
 
 
 class InvalidExpression(SerfEventsError):
-    """A tag expression is invalid in RE2, or exceeds a cost limit.
+    """A tag filter's regular expression is invalid in RE2, or is too large or costly to match.
 
     Attributes:
         reason: A stable identifier for counters and events, such as `invalid-escape` or
@@ -46,7 +46,8 @@ class PayloadTooLarge(SerfEventsError):
 
     Attributes:
         what: The kind of payload: `user event`, `query`, `response` or `tags`.
-        size: The actual size in bytes; the encoded size if `limit` applies to the encoding.
+        size: The actual size in bytes; this is the size of the encoded message if `limit` applies
+            to the encoded message.
         limit: The maximum size in bytes.
     """
 
@@ -102,7 +103,7 @@ class UnsupportedVersion(SerfEventsError):
 
 
 class RotationRunning(SerfEventsError):
-    """Another key rotation is in progress; only one can run at a time."""
+    """A gossip key rotation is already in progress; only one rotation can run at a time."""
 
 
 class NotRunning(SerfEventsError):

@@ -1,8 +1,10 @@
-"""Query filters, by member name and by tag expression. A member must match all filters.
+"""Query filters, which select members by name or by a regular expression on a tag.
 
-This module owns the matching, and a cache of compiled filters. The cache is bounded. It does not
-affect any result, because its keys are the complete encoded filters. The module is independent of
-queries.
+A query selects a member only if the member matches all of the query's filters.
+
+This module matches filters against members, and keeps a bounded cache of compiled filters. The
+cache does not affect any result, because its keys are the complete encoded filters. The module does
+not send or receive queries.
 
 Source: serf/query.go shouldProcessQuery.
 """
@@ -19,24 +21,26 @@ from serfevents.expressions.tag_expressions import check_steps, compile_expressi
 from serfevents.wire.codec import decode_filter, encode_filter
 from serfevents.wire.messages import NodeFilter, TagFilter
 
-#: The maximum size of a cached filter. Larger filters are compiled each time.
+#: The maximum encoded size of a cached filter, in bytes. Larger filters are compiled each time.
 MEMO_SIZE_MAX: Final = 4096
 
-#: The maximum total number of instructions in all expressions of one query, which equals the limit
-#: for one expression. A query can hold a hundred filters, and every member has to run all of them.
+#: The maximum total number of instructions in all compiled regular expressions of one query, which
+#: equals the limit for one expression. A query can hold a hundred filters, and every member has to
+#: run all of them.
 INSTRUCTIONS_MAX: Final = SIZE_MAX
 
-#: A function that returns whether a query selects a member, given the member's name and tags. It
-#: raises `InvalidExpression` if all expressions together exceed the step limit of a single
-#: expression.
+#: A function that returns whether a query selects a member, given the member's name and tags. The
+#: function raises `InvalidExpression` if matching all of the query's regular expressions takes more
+#: than `STEPS_MAX` search steps in total.
 Matcher: TypeAlias = Callable[[str, Mapping[str, str]], bool]
 
-#: Like `Matcher`, but for one filter. The function also returns the number of steps taken.
+#: Like `Matcher`, but for one filter. The function also returns the number of regular expression
+#: search steps that it took.
 _Filter: TypeAlias = Callable[[str, Mapping[str, str]], tuple[bool, int]]
 
 
 def encode_filters(nodes: Iterable[str], tags: Mapping[str, str]) -> tuple[bytes, ...]:
-    """Return the filters in their wire encoding.
+    """Return the encoded query filters for the member names `nodes` and the expressions `tags`.
 
     Raises:
         InvalidExpression: An expression for a tag is invalid, or the expressions are too large in
@@ -53,9 +57,10 @@ def compile_filters(filters: Iterable[bytes]) -> Matcher:
     """Return a predicate that tests whether a query selects a member.
 
     Raises:
-        DecodeError: A filter is malformed or of an unknown type. The query selects no member.
+        DecodeError: A filter is malformed or of an unknown type. The caller must treat the query as
+            selecting no member.
         InvalidExpression: An expression is invalid, or the expressions are too large in total. The
-            query selects no member.
+            caller must treat the query as selecting no member.
     """
     compiled: list[_Filter] = []
 
@@ -94,7 +99,7 @@ def matches(filters: Iterable[bytes], name: str, tags: Mapping[str, str]) -> boo
 
 
 def _check_size(sizes: Iterable[int]) -> None:
-    """Reject expressions as soon as their total size exceeds the limit."""
+    """Raise `InvalidExpression` once the total instruction count exceeds `INSTRUCTIONS_MAX`."""
     room = INSTRUCTIONS_MAX
     for size in sizes:
         room -= size

@@ -1,8 +1,8 @@
-"""Encryption keys: handling key queries for the local keyring, and querying all members.
+"""Serf's internal queries that list, install, use and remove gossip encryption keys.
 
-This module sends Serf's key queries and responds to them. The keyring itself belongs to the caller
-of `SerfEvents`. Each requested change is emitted as `ChangeKeyring`, and the response is sent after
-the caller has called `keyring_changed`.
+This module sends these key queries to all members, and responds to received key queries. The
+keyring itself belongs to the caller of `SerfEvents`. Each requested change is emitted as
+`ChangeKeyring`, and the response is sent after the caller has called `keyring_changed`.
 
 Source: serf/keymanager.go, serf/internal_query.go.
 """
@@ -29,14 +29,16 @@ from serfevents.wire.codec import (
 )
 from serfevents.wire.messages import KeyRequest, KeyResponse, Query
 
-#: The query that lists all keys. The other key queries are named after their `KeyChange`.
+#: The name of the internal query that lists the gossip encryption keys. The names of the queries
+#: that change a keyring are the values of `KeyChange`.
 LIST_KEYS: Final = "list-keys"
 
-#: Minimum size of a key in a response. Source: serf/internal_query.go minEncodedKeyLength.
+#: Minimum size in bytes of one encoded encryption key in a `list-keys` response. Source:
+#: serf/internal_query.go minEncodedKeyLength.
 ENCODED_KEY_SIZE_MIN: Final = 25
 
-#: The maximum number of distinct keys counted in the responses to one query. Only a few keys are in
-#: use, but a faulty member may report thousands.
+#: The maximum number of distinct encryption keys that are counted in the responses to one
+#: `list-keys` query. Only a few keys are in use, but a faulty member may report thousands.
 KEYS_MAX: Final = 1024
 
 NO_KEYRING: Final = "No keyring to modify (encryption not enabled)"
@@ -44,12 +46,13 @@ EMPTY_KEYRING: Final = "Keyring is empty (encryption not enabled)"
 
 
 class Keys:
-    """Responds to key queries.
+    """Responds to the internal queries that list or change this member's gossip keyring.
 
     Args:
-        core: Clock, counters and outputs.
+        core: The shared state: the configuration, the counters and the output queue.
         answers: The component that receives key queries and sends the responses.
-        supply: Returns the keyring, primary key first; None if there is no encryption.
+        supply: A function that returns the encryption keys, primary key first. Pass None instead of
+            a function if encryption is disabled.
     """
 
     __slots__ = ("_answers", "_changes", "_core", "_supply")
@@ -107,7 +110,10 @@ class Keys:
         self._respond(number, self._trim(query, texts))
 
     def _trim(self, query: Query, keys: tuple[str, ...]) -> KeyResponse:
-        """Return a response with as many keys as fit; its message reports any omitted keys."""
+        """Return a `list-keys` response with as many keys as fit in `query_response_size_limit`.
+
+        If keys are omitted, the response's `message` reports how many keys are included.
+        """
         limit = self._core.config.query_response_size_limit
         response = KeyResponse(result=True, keys=keys, primary_key=keys[0])
         count = min(limit // ENCODED_KEY_SIZE_MIN + 1, len(keys))
@@ -124,7 +130,7 @@ class Keys:
 
 
 class KeyManager:
-    """Sends key queries to all members."""
+    """Sends the internal queries that list or change the gossip keyrings of all members."""
 
     __slots__ = ("_core", "_queries", "_roster")
 
@@ -141,7 +147,9 @@ class KeyManager:
         relay_factor: int = 0,
         then: Callable[[KeysAnswered], None] | None = None,
     ) -> int:
-        """Send a key query to all members; return the operation's number.
+        """Send the keyring query `name`, such as `install-key`, to all members.
+
+        Return the number that identifies the operation in the resulting `KeysAnswered`.
 
         Raises:
             PayloadTooLarge, QueueFull: As in `Queries.ask`.
@@ -155,7 +163,7 @@ class KeyManager:
 
 
 class _Operation(Collector):
-    """Aggregates the members' responses to one key query."""
+    """Aggregates the members' responses to one keyring query into a `KeysAnswered`."""
 
     def __init__(self, name: str, members: int, then: Callable[[KeysAnswered], None]) -> None:
         self._name = name

@@ -1,4 +1,4 @@
-"""Keys as text: standard base64, as Serf writes them in responses and files.
+"""Standard base64 encoding of gossip encryption keys, as in Serf's responses and keyring files.
 
 Base64 is implemented here because this package imports only modules without I/O, and the standard
 `base64` module includes file I/O.
@@ -13,7 +13,7 @@ _VALUES: Final = {letter: value for value, letter in enumerate(_ALPHABET)}
 
 
 def encode_key(key: bytes) -> str:
-    """Return a key as base64.
+    """Encode a gossip encryption key as base64.
 
     >>> encode_key(b"0123456789abcdef")
     'MDEyMzQ1Njc4OWFiY2RlZg=='
@@ -28,7 +28,7 @@ def encode_key(key: bytes) -> str:
 
 
 def decode_key(text: str) -> bytes:
-    """Return a key from base64.
+    """Decode a gossip encryption key from base64.
 
     Raises:
         ValueError: `text` is not base64.

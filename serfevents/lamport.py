@@ -1,7 +1,7 @@
 """A Lamport clock: a counter that stays ahead of every time seen in a received message.
 
-This module is independent of messages. Source: Lamport, Time, Clocks, and the Ordering of Events in
-a Distributed System (1978); serf/lamport.go.
+This module does not depend on the message formats. Source: Lamport, Time, Clocks, and the Ordering
+of Events in a Distributed System (1978); serf/lamport.go.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ class LamportClock:
     """A logical clock.
 
     Attributes:
-        time: The Lamport time for the next message. The time never decreases. It stops at
-            `LTIME_MAX`, whereas Serf's clock wraps around to 0.
+        time: The Lamport time for the next message. The time never decreases. The time stops
+            increasing at `LTIME_MAX`, whereas Serf's clock wraps around to 0.
 
     >>> clock = LamportClock()
     >>> clock.increment(), clock.witness(41), clock.witness(30)
@@ -36,7 +36,7 @@ class LamportClock:
         return self.time
 
     def witness(self, ltime: int) -> int:
-        """Advance past a time that was seen in a message; return the new time."""
+        """Advance the clock to at least `ltime` + 1 for a received message; return the new time."""
         if ltime >= self.time:
             self.time = min(ltime + 1, LTIME_MAX)
         return self.time

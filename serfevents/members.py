@@ -1,7 +1,7 @@
 """The record of one member: name, address, tags, status and versions.
 
-This module owns the record that the application sees. It is independent of rules and time
-(membership.py).
+This module defines the member record that the application receives. The rules and timers that
+change a member's status are in membership.py.
 
 Source: serf/serf.go Member and MemberStatus.
 """
@@ -35,7 +35,8 @@ __all__ = [
     "unpack_ip",
 ]
 
-#: The maximum size of a name that is accepted from peers. Serf's own names have at most 128 bytes.
+#: The maximum length, in characters, of a member name that is accepted from peers. Serf's own names
+#: have at most 128 bytes.
 NAME_SIZE_MAX: Final = 512
 #: Longest name that `is_valid_name` allows. Source: serf/serf.go ValidateNodeName.
 VALID_NAME_SIZE_MAX: Final = 128
@@ -72,8 +73,8 @@ class Member:
 def is_valid_name(name: str) -> bool:
     """Return whether a name has only letters, digits, dashes and dots, at most 128 of them.
 
-    Serf requires this if ValidateNodeNames is on. A caller can enforce the rule in memberlist's
-    `accept`.
+    Serf requires such names if its option ValidateNodeNames is enabled. A caller can enforce the
+    rule in memberlist's `accept` callback.
 
     >>> is_valid_name("web-1.example"), is_valid_name("web_1")
     (True, False)
@@ -83,10 +84,13 @@ def is_valid_name(name: str) -> bool:
 
 @lru_cache(maxsize=4096)
 def pack_ip(host: str) -> bytes:
-    """Pack an IP into 4 or 16 bytes; IPv4 always takes 4, because Serf compares bytewise.
+    """Pack an IPv4 address into 4 bytes, or an IPv6 address into 16 bytes.
+
+    An IPv4-mapped IPv6 address is packed into 4 bytes, because Serf compares addresses byte by
+    byte.
 
     Raises:
-        ValueError: `host` is not an IP.
+        ValueError: `host` is not an IP address.
     """
     packed = ipaddress.ip_address(host.partition("%")[0]).packed
     return packed[12:] if packed.startswith(_MAPPED_PREFIX) else packed

@@ -8,10 +8,12 @@ independent of user events and queries.
 Deviations from Serf:
 - a member is marked as left when memberlist reports a leave, even without a leave intent;
 - if a join intent and a leave intent have the same Lamport time, the join wins regardless of
-  arrival order, so that all members converge (`roster.Entry.evidence`);
-- pruning a member that is leaving arms a timer, whereas Serf sleeps with its lock held;
-- if a peer's push/pull state records a later Lamport time for this member than this member's latest
-  intent, this member broadcasts a new join intent.
+  arrival order, so that all members converge (`roster.Entry.evidence` records which kinds of intent
+  have that time);
+- a leaving member that is pruned is removed later by a timer, whereas Serf sleeps with its lock
+  held;
+- this member broadcasts a new join intent if a peer's push/pull state has a status time for this
+  member that is later than the Lamport time of this member's latest intent.
 
 Source: serf/serf.go handleNodeJoin, handleNodeLeave, handleNodeJoinIntent, handleNodeLeaveIntent,
 handlePrune, reap, reconnect; serf/delegate.go MergeRemoteState.
@@ -42,7 +44,7 @@ _INTENT: Final = Kind.INTENT
 
 @frozen
 class _EarlyIntent:
-    """An intent about a member that is not known yet.
+    """A join or leave intent that arrived before memberlist reported the member that it concerns.
 
     Attributes:
         ltime: The intent's Lamport time.
@@ -86,7 +88,7 @@ class Membership:
             core.timers.arm(core.now + core.config.reconnect_interval, self._reconnect)
 
     def stop(self) -> None:
-        """Report the coalesced changes now."""
+        """Close the coalescing window, and emit the buffered membership changes immediately."""
         self._window.shut()
         self.flush()
 
@@ -98,7 +100,7 @@ class Membership:
     # --- memberlist's reports ----------------------------------------------------------------
 
     def joined(self, name: str, address: Address, meta: bytes, versions: bytes) -> None:
-        """Handle a member that became alive after being unknown, failing or leaving."""
+        """Handle memberlist's report that a new, failed or departed member is alive."""
         core, roster = self._core, self._roster
         entry = roster.get(name)
         if entry is None:
@@ -161,7 +163,7 @@ class Membership:
         self._changed(Change.FAILED, entry.member)
 
     def left(self, name: str) -> None:
-        """Handle a member that left gracefully, whether or not its intent arrived."""
+        """Mark a member as left when memberlist reports its leave, even without a leave intent."""
         entry = self._roster.get(name)
         if entry is not None and entry.status is not LEFT:
             self._depart(entry)
@@ -174,7 +176,7 @@ class Membership:
         self._changed(Change.LEAVE, entry.member)
 
     def _remember_gone(self, entry: Entry) -> None:
-        """Record a member's departure time, update the snapshot, and notify the open queries."""
+        """Record a member's departure, update the snapshot, and stop awaiting its responses."""
         core = self._core
         entry.gone_at = core.now
         core.remember(NotAlive(entry.member.name))
@@ -300,10 +302,11 @@ class Membership:
         self._forget(entry)
 
     def _forget(self, entry: Entry) -> None:
-        """Erase a member, but keep the time of its newest intent.
+        """Remove a pruned member from the member table, but keep its newest intent's Lamport time.
 
         Otherwise an older intent that is still in flight would be treated as a new intent about an
-        unknown member. Forwarding that intent would supersede the queued broadcast of the prune.
+        unknown member. Forwarding that intent would supersede the queued broadcast of the leave
+        intent that pruned the member.
         """
         self._erase([entry])
         self._store_early(entry.member.name, entry.status_ltime, JOIN)
@@ -321,7 +324,7 @@ class Membership:
         core.broadcast(_INTENT, payload, _key(core.name))
 
     def declare_leave(self, name: str, *, prune: bool) -> int:
-        """Broadcast that a member is leaving or has left; return the broadcast's number."""
+        """Apply and broadcast a leave intent for a member; return the broadcast's number."""
         core = self._core
         intent = LeaveIntent(core.clock.time, name, prune)
         core.clock.increment()
@@ -344,7 +347,7 @@ class Membership:
     # --- push/pull ---------------------------------------------------------------------------
 
     def describe(self, state: PushPull) -> None:
-        """Write the local view of the members into `state`. O(n)."""
+        """Write the members' statuses and their Lamport times into the push/pull `state`. O(n)."""
         state.ltime = self._core.clock.time
         state.status_ltimes = {entry.member.name: entry.status_ltime for entry in self._roster}
         state.left = tuple(self._roster.left)
@@ -356,10 +359,10 @@ class Membership:
         )
 
     def merge(self, state: PushPull, source: Source) -> None:
-        """Merge another member's view of all members, without forwarding any of it. O(n).
+        """Merge the member statuses in a peer's push/pull `state`, without gossiping them. O(n).
 
-        A Lamport time that is too far ahead aborts the merge, because the rest of that state cannot
-        be trusted either.
+        A Lamport time that exceeds the local clock by more than `ltime_jump_max` aborts the merge,
+        because the rest of `state` cannot be trusted either.
         """
         core = self._core
         # The peer's clock is one higher than the Lamport time of its newest message.
@@ -401,10 +404,11 @@ class Membership:
         return True
 
     def _merge_left(self, name: str, ltime: int, source: Source) -> bool:
-        """Apply a peer's claim that `name` left; return False if `ltime` is too far ahead.
+        """Apply a peer's claim that the member `name` has left.
 
         The leave is applied with the Lamport time `ltime` + 1, because `ltime` may equal the time
-        of the known join intent, which would take precedence.
+        of the known join intent, which would take precedence. Return False, and apply nothing, if
+        `ltime` is too far ahead of the local Lamport clock.
         """
         entry = self._roster.get(name)
         if entry is not None and entry.status is LEFT:
@@ -447,9 +451,10 @@ class Membership:
             self._early.popitem(last=False)
 
     def _reconnect(self, _: object) -> None:
-        """With a certain probability, emit `Reconnect` for a random failed member.
+        """Decide at random whether to emit `Reconnect` for a randomly chosen failed member.
 
-        The probability is the number of failed members divided by the number of active members.
+        The probability of emitting `Reconnect` is the number of failed members divided by the
+        number of alive or leaving members.
         """
         core, failed = self._core, self._roster.failed
         core.timers.arm(core.now + core.config.reconnect_interval, self._reconnect)
@@ -492,7 +497,7 @@ class Membership:
     # --- internals ---------------------------------------------------------------------------
 
     def flush(self) -> None:
-        """Report the changes that were coalesced."""
+        """Emit the `MembersChanged` events for the changes that were buffered for coalescing."""
         self._core.outputs.extend(self._changes.flush())
 
     def _changed(self, change: Change, member: Member) -> None:
@@ -514,5 +519,5 @@ class Membership:
 
 
 def _key(name: str) -> str:
-    """Return the key by which a newer intent about a member supersedes an older intent."""
+    """Return the `Broadcast.key` by which a newer intent about `name` replaces an older one."""
     return "intent:" + name

@@ -1,4 +1,4 @@
-"""The outputs of a `SerfEvents`: effects for the driver, events for the application.
+"""The outputs of a `SerfEvents`: effects (I/O requests) for the caller, and application events.
 
 Effects have imperative names, and the protocol tolerates an effect that fails. Events have
 past-tense names. Effects and events share one queue, in the order in which they occurred.
@@ -29,15 +29,15 @@ class Kind(Enum):
 class Broadcast:
     """Gossip `payload` to all members, for example with `Memberlist.broadcast`.
 
-    Call `broadcast_finished(number)` once the broadcast has been sent often enough, superseded or
-    dropped, so that the state machine can track the queue depth.
+    Call `broadcast_finished(number)` once the broadcast has reached its retransmit limit, or was
+    superseded or dropped, so that the state machine can track the queue depth.
 
     Attributes:
         number: The argument for `broadcast_finished`; unique within this state machine.
         payload: The encoded message.
         kind: The kind of message.
-        key: A later broadcast with the same key supersedes this broadcast. None means that the
-            broadcast is never superseded.
+        key: The replacement key. A later broadcast with the same key supersedes this broadcast.
+            None means that the broadcast is never superseded.
     """
 
     number: int
@@ -77,7 +77,7 @@ class UpdateMeta:
 
 
 class KeyChange(Enum):
-    """A change of a keyring, named as in Serf."""
+    """An operation on a gossip keyring; each value is the name of Serf's query for it."""
 
     INSTALL = "install-key"
     USE = "use-key"
@@ -86,14 +86,14 @@ class KeyChange(Enum):
 
 @frozen
 class ChangeKeyring:
-    """Change the local keyring, persist it if required, then call `keyring_changed(number)`.
+    """Change the local gossip keyring, save any keyring file, and call `keyring_changed(number)`.
 
-    The result is sent to the member that requested the change.
+    `keyring_changed` sends the success or error to the member that requested the change.
 
     Attributes:
         number: The argument for `keyring_changed`.
         change: The operation to perform.
-        key: The key, as raw bytes.
+        key: The encryption key to install, use or remove, as raw bytes.
     """
 
     number: int
@@ -103,7 +103,7 @@ class ChangeKeyring:
 
 @frozen
 class Reconnect:
-    """Call memberlist's `look_for` for a failed member; the driver need not report the result."""
+    """Try to contact a failed member with memberlist's `look_for`; no result need be reported."""
 
     name: str
     address: Address
@@ -111,12 +111,13 @@ class Reconnect:
 
 @frozen
 class Rejoin:
-    """Rejoin the cluster of an earlier run by trying its members one at a time.
+    """After a restart, rejoin the cluster by trying the previously known members one at a time.
 
     Attributes:
-        addresses: The addresses of the members that are alive in the snapshot, shuffled.
+        addresses: The addresses of the members that the snapshot file records as alive, in random
+            order.
         names: The members' names, in the same order as `addresses`. Ping these members by name
-            before joining, because another cluster may now use an address.
+            before joining, because an address may now belong to a member of another cluster.
     """
 
     addresses: tuple[Address, ...]
@@ -127,7 +128,7 @@ class Rejoin:
 class LeaveMembership:
     """Call memberlist's `leave`, and call `membership_left` when that leave is complete.
 
-    This effect is emitted after the leave intent was gossiped or timed out.
+    This effect is emitted after gossiping the leave intent has finished or timed out.
     """
 
 
@@ -174,8 +175,9 @@ class NameConflictSeen:
         name: The disputed name.
         address: The address that this member has recorded for `name`. If `name` is this member's
             name, the value is this member's address.
-        other: The address of the other member.
-        voting: Whether a vote has started, which happens only for this member's own name.
+        other: The conflicting address from which `name` was also announced.
+        voting: Whether this conflict started a vote on which member keeps the name. A member starts
+            a vote only for its own name.
     """
 
     name: str
@@ -186,14 +188,14 @@ class NameConflictSeen:
 
 @frozen
 class NameConflictDecided:
-    """The vote on this member's name has finished.
+    """The vote that resolves a conflict over this member's name has finished.
 
     Attributes:
         kept: Whether this member keeps its name; True if no member responded. If False, the state
             machine has stopped. In that case, stop memberlist too, without leaving, because the
             name belongs to another member.
         votes: The number of members that responded with an address.
-        ours: The number of those responses that contain this member's address.
+        ours: The number of members that responded with this member's address.
     """
 
     kept: bool
@@ -212,7 +214,7 @@ class UserEventReceived:
         ltime: The event's Lamport time. The events from one sender usually arrive in the order of
             their Lamport times.
         name: The event's name.
-        payload: The application's bytes.
+        payload: The payload that the sending application supplied.
         coalesce: Whether a receiver may deliver only the newest event with this name.
     """
 
@@ -233,7 +235,7 @@ class QueryReceived:
         ltime: The query's Lamport time.
         id: The ID that the query's originator chose.
         name: The query's name.
-        payload: The application's bytes.
+        payload: The payload that the sending application supplied.
         source: The member that sent the query; empty if it did not send its name.
         deadline: The time until which a response is accepted, in seconds on the caller's clock.
     """
@@ -252,7 +254,7 @@ class QueryAcknowledged:
     """A member acknowledged a query that this member sent; emitted once for each member.
 
     Attributes:
-        query: The number that `query` returned.
+        query: The query's number, as returned by `SerfEvents.query`.
         source: The member's name.
     """
 
@@ -265,7 +267,7 @@ class QueryAnswered:
     """A member responded to a query that this member sent; emitted once for each member.
 
     Attributes:
-        query: The number that `query` returned.
+        query: The query's number, as returned by `SerfEvents.query`.
         source: The member's name.
         payload: The response.
     """
@@ -282,7 +284,7 @@ class QueryFinished:
     Either all expected members responded, the query timed out, or this member stopped.
 
     Attributes:
-        query: The number that `query` returned.
+        query: The query's number, as returned by `SerfEvents.query`.
         expected: The number of members that the query selected, excluding members that failed or
             left while the query was open.
         acks: The number of members that acknowledged the query.
@@ -302,7 +304,7 @@ class QueryFinished:
 
 @frozen
 class KeysAnswered:
-    """A key operation has finished; the event contains the responses of the whole cluster.
+    """The aggregated responses to a finished cluster-wide operation on the gossip keyrings.
 
     Attributes:
         operation: The number that `install_key`, `use_key`, `remove_key` or `list_keys` returned.
@@ -327,7 +329,7 @@ class KeysAnswered:
 
     @property
     def error(self) -> str:
-        """The error in Serf's wording; empty if the operation succeeded on every member."""
+        """The error message that Serf would report; empty if every member reported success."""
         if self.errors:
             return f"{self.errors}/{self.members} nodes reported failure"
         if self.responses != self.members:
@@ -349,11 +351,11 @@ class Stage(Enum):
 
 @frozen
 class Rotation:
-    """The progress of a key rotation. Store it to resume the rotation on any member.
+    """The progress of a gossip key rotation; pass it to `rotate_keys` on any member to resume.
 
     Attributes:
         key: The new key, as raw bytes.
-        stage: The next stage.
+        stage: The next stage to run, or `Stage.DONE` if the rotation has finished.
         old_keys: The keys that remain to be removed, as raw bytes. The tuple is empty until the
             stage `VERIFY_INSTALLED` has completed.
     """
@@ -365,7 +367,7 @@ class Rotation:
 
 @frozen
 class RotationAdvanced:
-    """A rotation stage is complete on every member.
+    """A stage of a gossip key rotation is complete on every member.
 
     `rotation.stage` is the next stage, or `Stage.DONE` if the rotation has finished.
     """
@@ -375,10 +377,10 @@ class RotationAdvanced:
 
 @frozen
 class RotationStopped:
-    """A rotation stage failed. The rotation is paused until `rotate_keys(rotation)` resumes it.
+    """A stage of a gossip key rotation failed; call `rotate_keys(rotation)` to resume.
 
     Attributes:
-        rotation: The progress so far; pass it to `rotate_keys` to run the rotation again.
+        rotation: The progress so far; pass it to `rotate_keys` to resume the rotation.
         reason: The reason why the rotation stopped.
         result: The cluster's responses; None if no query was sent.
     """
@@ -393,16 +395,17 @@ class RotationStopped:
 
 @frozen
 class Left:
-    """The leave is complete; the state machine is stopped until `rejoin`."""
+    """This member's graceful leave is complete; the state machine is stopped until `rejoin`."""
 
 
 @frozen
 class PayloadRejected:
-    """A payload, or a part of one, was dropped.
+    """A received Serf message, or a part of one, was dropped.
 
     Attributes:
         source: The `source` argument of the input that delivered the payload.
-        reason: A stable identifier, also the key in `SerfEvents.stats.rejected`.
+        reason: A stable identifier of the cause, under which `SerfEvents.stats.rejected` counts the
+            rejection.
         detail: A human-readable explanation.
     """
 

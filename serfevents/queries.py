@@ -1,8 +1,9 @@
 """Outgoing queries: the members expected to respond, and when a query has finished.
 
-This module owns the open queries and the formula of the default timeout. Queries are keyed by
-Lamport time and ID, because two queries may have the same Lamport time. A query finishes as soon as
-all expected members have responded, failed or left. Incoming queries are handled in answers.py.
+This module tracks the queries that await responses, and computes the default query timeout. Queries
+are keyed by Lamport time and ID, because two queries may have the same Lamport time. A query
+finishes as soon as all expected members have responded, failed or left. Incoming queries are
+handled in answers.py.
 
 Source: serf/query.go, serf/serf.go Query, handleQueryResponse.
 """
@@ -35,11 +36,11 @@ INTERNAL_PREFIX: Final = "_serf_"
 #: The only internal query that an application may send. Members acknowledge this query but do not
 #: respond.
 PING: Final = INTERNAL_PREFIX + "ping"
-#: IDs are non-negative 31-bit numbers, as Go's rand.Int31 generates them.
+#: The number of bits in a query ID. IDs are non-negative, like the results of Go's rand.Int31.
 ID_BITS: Final = 31
 
-#: The maximum number of unexpected members, such as members that joined during a query, whose
-#: responses to that query are accepted.
+#: A query accepts responses from at most this many members that were not expected to respond, such
+#: as members that joined after the query was sent.
 _UNEXPECTED_MAX: Final = 64
 #: The number of finished queries that are remembered, to distinguish a late response from an
 #: invalid response.
@@ -54,19 +55,20 @@ class _NoFilter(tuple[str, ...]):
     __slots__ = ()
 
 
-#: The default of the `nodes` argument of `SerfEvents.query`. Like None, it selects every member.
+#: The default of the `nodes` argument of `SerfEvents.query`. Like None, this value selects every
+#: member.
 NO_FILTER: Final = _NoFilter()
 
 
 def default_query_timeout(members: int, gossip_interval: float, mult: int) -> float:
-    """Return how long a query stays open, in seconds.
+    """Return the default time for which a query accepts responses, in seconds.
 
     Gossip reaches n members in a number of rounds that grows with the logarithm of n.
 
     Args:
         members: The number of alive members, including this member; >= 0.
-        gossip_interval: Seconds between two rounds.
-        mult: `Config.query_timeout_mult`.
+        gossip_interval: Seconds between two gossip rounds.
+        mult: The factor by which the timeout is multiplied, normally `Config.query_timeout_mult`.
 
     Source: serf/query.go DefaultQueryTimeout.
 
@@ -77,10 +79,11 @@ def default_query_timeout(members: int, gossip_interval: float, mult: int) -> fl
 
 
 class Collector:
-    """Receives a query's responses, to emit them as events or to evaluate an internal query.
+    """Base class for the callbacks that receive one query's acknowledgements and responses.
 
     Attributes:
-        expects_self: Whether this member responds to its own query, like all other members.
+        expects_self: Whether the query waits for a response from this member, as well as from the
+            other members.
     """
 
     expects_self = True
@@ -175,7 +178,7 @@ class Queries:
 
     @property
     def default_timeout(self) -> float:
-        """How long a query stays open if no timeout is given."""
+        """The time in seconds for which a query accepts responses if no timeout is given."""
         config = self._core.config
         members = self._roster.active_count
         return default_query_timeout(members, config.gossip_interval, config.query_timeout_mult)
@@ -195,9 +198,10 @@ class Queries:
         """Query all members that match the filters; return the query's number.
 
         Raises:
-            PayloadTooLarge: The encoded query exceeds the size limit.
-            QueueFull: Too many queries are open, or wait to be sent.
-            ValueError: `broadcast` is false and too many members match.
+            PayloadTooLarge: The encoded query exceeds `query_size_limit`.
+            QueueFull: `open_queries_max` queries already await responses, or the broadcast queue
+                for queries is full.
+            ValueError: `broadcast` is false and more than `direct_query_max` members match.
         """
         core = self._core
         config = core.config
@@ -270,7 +274,7 @@ class Queries:
     # --- responses ---------------------------------------------------------------------------
 
     def receive(self, payload: bytes, source: Source) -> bool:
-        """Process a response; return whether it was new.
+        """Process an encoded query response or acknowledgement; return whether it was accepted.
 
         Raises:
             DecodeError: `payload` is malformed.
@@ -278,7 +282,7 @@ class Queries:
         return self.take(decode_query_response(payload), source)
 
     def take(self, response: QueryResponse, source: Source) -> bool:
-        """Process a decoded response; return whether it was new."""
+        """Process a decoded query response or acknowledgement; return whether it was accepted."""
         core = self._core
         key = response.ltime, response.id
         opened = self._open.get(key)
@@ -347,7 +351,7 @@ class Queries:
         return True
 
     def member_gone(self, name: str) -> None:
-        """Stop waiting for a member's responses. O(open queries)."""
+        """Make all open queries stop waiting for a member that failed or left. O(open queries)."""
         for opened in list(self._open.values()):
             if name in opened.expected:
                 opened.give_up(name)
@@ -383,7 +387,7 @@ class Queries:
         )
 
     def stop(self) -> None:
-        """Stop all queries; later responses are not reported."""
+        """Finish all open queries immediately; later responses are not reported."""
         for opened in list(self._open.values()):
             self._finish(opened)
 
@@ -398,7 +402,7 @@ class Queries:
 
 
 class _Reporter(Collector):
-    """Reports the responses to the application."""
+    """Emits a query's acknowledgements, responses and outcome as events for the application."""
 
     def __init__(self, core: Core) -> None:
         self._core = core

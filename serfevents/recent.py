@@ -1,19 +1,21 @@
 """Recently received payloads, for detecting the duplicates that gossip delivers.
 
-A duplicate is recognised by its bytes alone, before decoding. Payloads are kept in two generations,
-so that evicting the oldest takes constant time.
+A duplicate is recognised by its bytes alone, before decoding. Payloads are kept in two sets, an
+older set and a newer set. When the newer set is full, the whole older set is evicted in one
+operation.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-#: Larger payloads are not remembered; gossiped payloads always fit a packet.
+#: The maximum size of a stored payload, in bytes. Larger payloads need not be stored, because a
+#: gossiped payload always fits in one packet.
 PAYLOAD_SIZE_MAX: Final = 2048
 
 
 class RecentPayloads:
-    """Remembers the newest payloads: at most `limit`, and `limit` / 2 just after an eviction."""
+    """A set of at most `limit` recent payloads; the older half is evicted when the set is full."""
 
     __slots__ = ("_generation", "_older", "_younger")
 
@@ -29,7 +31,7 @@ class RecentPayloads:
         return len(self._younger) + len(self._older)
 
     def add(self, payload: bytes) -> None:
-        """Remember a payload."""
+        """Add a payload to the set, unless it is larger than `PAYLOAD_SIZE_MAX` bytes."""
         if len(payload) > PAYLOAD_SIZE_MAX:
             return
         if len(self._younger) >= self._generation:

@@ -2,8 +2,8 @@
 
 This module defines the records, and `Recovered`, the state that results from applying them in
 order. The module is independent of files. The state machine emits `Remember(record)`, and
-snapshots/ converts records to and from lines of Serf's snapshot file. After a restart, the new
-state machine receives the recovered state.
+`serfevents.snapshots` converts records to and from lines of Serf's snapshot file. After a restart,
+the new state machine receives the recovered state.
 
 Source: serf/snapshot.go.
 """
@@ -20,7 +20,7 @@ Address: TypeAlias = tuple[str, int]
 
 @frozen
 class Alive:
-    """A live member and its address, usable for rejoining (`alive: NAME ADDR:PORT`)."""
+    """A snapshot record of an alive member's address, for rejoining (`alive: NAME ADDR:PORT`)."""
 
     name: str
     address: Address
@@ -28,35 +28,35 @@ class Alive:
 
 @frozen
 class NotAlive:
-    """A member failed, left, or was pruned (`not-alive: NAME`)."""
+    """A snapshot record that a member failed, left, or was pruned (`not-alive: NAME`)."""
 
     name: str
 
 
 @frozen
 class Clock:
-    """Newest Lamport time of membership intents that was seen (`clock: N`)."""
+    """A snapshot record of the newest Lamport time seen in a join or leave intent (`clock: N`)."""
 
     ltime: int
 
 
 @frozen
 class EventClock:
-    """Newest Lamport time of user events that was seen (`event-clock: N`)."""
+    """A snapshot record of the newest Lamport time seen in a user event (`event-clock: N`)."""
 
     ltime: int
 
 
 @frozen
 class QueryClock:
-    """Newest Lamport time of queries that was seen (`query-clock: N`)."""
+    """A snapshot record of the newest Lamport time seen in a query (`query-clock: N`)."""
 
     ltime: int
 
 
 @frozen
 class Leave:
-    """This member left gracefully (`leave`).
+    """A snapshot record that this member left gracefully (`leave`).
 
     When the snapshot is read, all earlier records are discarded unless `rejoin_after_leave` is set.
     """

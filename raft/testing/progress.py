@@ -14,16 +14,17 @@ from raft.testing.invariants import InvariantBroken
 if TYPE_CHECKING:
     from raft.testing.cluster import Cluster
 
-#: Time, in maximum election timeouts, within which a healed cluster must elect a leader and bring
-#: all logs into agreement. `check_agreement` adds the followers' catch-up time, which is one round
-#: trip and one sync per message.
+#: The time within which a cluster must elect a leader and bring all logs into agreement after all
+#: faults end, in multiples of the maximum election timeout. `check_agreement` adds `ROUND_TRIP`
+#: seconds for each message that the slowest follower needs to catch up.
 LIVENESS_TIMEOUTS = 20
-#: The maximum duration of one round trip and one sync in a healed cluster, in seconds.
+#: The maximum duration of one network round trip plus one disk sync in a cluster without faults, in
+#: seconds.
 ROUND_TRIP = 0.05
 
 
 def end_faults(cluster: Cluster) -> None:
-    """Restore all links, processes and clocks, and restart the servers that are down."""
+    """Remove all network and clock faults, resume paused servers, and restart crashed servers."""
     cluster.heal()
     cluster.conditions(loss=0.0, duplication=0.0, reordering=0.0)
     for name in cluster.names:
@@ -36,7 +37,7 @@ def end_faults(cluster: Cluster) -> None:
 
 
 def check_agreement(cluster: Cluster, is_settled: Callable[[], bool] | None = None) -> None:
-    """Run a healed cluster until all servers have caught up with one leader.
+    """Run a cluster without faults until all servers have caught up with one leader.
 
     Args:
         cluster: A cluster whose links, disks and clocks work.
@@ -54,12 +55,13 @@ def check_agreement(cluster: Cluster, is_settled: Callable[[], bool] | None = No
 
 
 def check_rest(cluster: Cluster, seconds: float) -> None:
-    """Run a converged cluster without load, and check that it sends almost no messages.
+    """Run a converged cluster without load for `seconds`, and check that it sends few messages.
 
     Raises:
-        InvariantBroken: The cluster sends more messages than heartbeats explain. The error is also
-            raised if all members are running, have converged and enable `Config.quiescence`, but
-            the group does not become or stay quiescent.
+        InvariantBroken: The cluster sends many more messages than its heartbeats require. The error
+            is also raised if all members are running, have converged and enable
+            `Config.quiescence`, but the cluster does not become or stay quiescent (stop sending
+            heartbeats).
     """
     before = cluster.messages
     cluster.run(seconds)

@@ -1,4 +1,4 @@
-"""A simulated disk that guarantees only synced data, and injects lost writes and corruption.
+"""A simulated disk that can lose unsynced data in a crash, and can corrupt chosen bytes.
 
 The effect of a crash on the files is determined by a seed.
 
@@ -6,8 +6,8 @@ After a crash, each file keeps a random prefix of its unsynced bytes. Each secto
 intact, zeroed or partly written. A file whose directory entry was not synced may disappear. Synced
 data survives, unless `flip` corrupts it.
 
-Source: Pillai et al., All File Systems Are Not Created Equal (2014): appends are neither atomic
-nor ordered across sectors, and new names need a sync of the directory.
+Source: Pillai et al., All File Systems Are Not Created Equal (2014): appends are neither atomic nor
+ordered across sectors, and a new file is durable only after its directory is synced.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from raft.wal.files import Files
 
 
 class DiskStopped(Exception):
-    """The simulated disk reached `stop_at`: the process should crash here."""
+    """Raised to simulate a process crash when `SimulatedDisk.stop_at` operations have been done."""
 
 
 class _File:
@@ -38,7 +38,7 @@ class SimulatedDisk(Files):
     """An in-memory `raft.wal.Files` that simulates crashes.
 
     Args:
-        rng: Determines what survives a crash.
+        rng: The random generator that decides which unsynced data survives a crash.
         sector: The sector size in bytes. After a crash, each unsynced sector is independently
             intact, zeroed or partly written.
 
@@ -62,7 +62,10 @@ class SimulatedDisk(Files):
         return sorted(self._files)
 
     def read(self, name: str, begin: int = 0, size: int | None = None) -> bytes:
-        """Return at most `size` bytes of a file from offset `begin`; None reads to the end."""
+        """Return at most `size` bytes of a file from offset `begin`.
+
+        If `size` is None, read to the end of the file.
+        """
         end = None if size is None else begin + size
         return bytes(self._files[name].content[begin:end])
 
@@ -127,7 +130,7 @@ class SimulatedDisk(Files):
         return bytes(left)
 
     def _count(self) -> None:
-        """Count one operation, or raise `DiskStopped`."""
+        """Count one disk operation; raise `DiskStopped` if `stop_at` has been reached."""
         if self.stop_at is not None and self.operations >= self.stop_at:
             raise DiskStopped
         self.operations += 1

@@ -237,7 +237,7 @@ class Run:
 
 @frozen
 class Propose:
-    """Proposes a command at the leader, if one is running."""
+    """A step that proposes a command at the leader, if there is a leader that is not paused."""
 
     payload: bytes
 
@@ -250,10 +250,13 @@ class Propose:
 
 @frozen
 class Compact:
-    """Every server takes a snapshot of its applied state, and compacts its log."""
+    """A step in which every server takes a snapshot of its applied state and compacts its log."""
 
     def happen(self, cluster: Any) -> None:
-        """Compact every running server whose application the simulator manages."""
+        """Compact the log of each running server that has applied entries since its snapshot.
+
+        Paused servers, and state machines without a `compact` method, are skipped.
+        """
         for name, host in list(cluster.machines.items()):
             snapshot = cluster.machine(name).snapshot
             is_new = snapshot is None or snapshot.index < host.applied
@@ -263,7 +266,10 @@ class Compact:
 
 @frozen
 class CrashSoon:
-    """Schedules a server to crash between two of its outputs, without waiting for the crash."""
+    """A step that schedules the server `name` to crash after `outputs` more outputs.
+
+    The step does not wait for the crash or advance the virtual clock.
+    """
 
     name: str
     outputs: int

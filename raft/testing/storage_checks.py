@@ -1,9 +1,10 @@
 """Conformance checks that a custom storage preserves a server's persistent state.
 
-A storage is any object with `load` and `write`. Each check in `STORAGE_CHECKS` takes a function
-that opens the storage, always at the same location. The check raises `AssertionError` if the
-reopened storage lacks data that was written. A check calls `close`, if the storage has it, before
-reopening, so the storage may lock its location. With pytest:
+A storage is any object with the methods `load` and `write`. Each check in `STORAGE_CHECKS` takes a
+function that opens the storage, always at the same location. The check raises `AssertionError` if
+the reopened storage lacks data that was written. If the storage has a `close` method, a check calls
+that method before reopening the storage. The storage may therefore hold an exclusive lock on its
+files while it is open. With pytest:
 
     @pytest.mark.parametrize("check", STORAGE_CHECKS, ids=lambda check: check.__name__)
     def test_my_storage(check, tmp_path):
@@ -30,7 +31,10 @@ from raft.testing.simulated_disk import DiskStopped, SimulatedDisk
 
 
 class Storage(Protocol):
-    """A driver's storage. It may also have a `close` method without arguments."""
+    """Durable storage for one Raft server's hard state, log and snapshot.
+
+    A storage may also have a `close` method without arguments.
+    """
 
     def load(self) -> Stored:
         """Return the state that the storage contained when it was opened."""
@@ -58,7 +62,7 @@ class PersistModel:
     """Generates `Persist`s as a server would, and tracks the expected state after each.
 
     Args:
-        rng: Determines the generated writes.
+        rng: The random generator that chooses the writes.
         start: The initial state.
 
     Attributes:
@@ -87,7 +91,7 @@ class PersistModel:
         snapshot: Snapshot | None = None,
         truncate_from: int = 0,
     ) -> Persist:
-        """Return a `Persist` of these values, and record the state after it."""
+        """Return a `Persist` with the given fields, and append the resulting state to `states`."""
         old = self.states[-1]
         log = {entry.index: entry for entry in old.entries}
         if truncate_from:
@@ -110,7 +114,10 @@ class PersistModel:
         return Persist(len(self.states) - 1, hard_state, entries, snapshot, truncate_from)
 
     def prefix(self, stored: Stored) -> int:
-        """Return the largest `n` such that the first `n` `Persist`s produce `stored`, or -1."""
+        """Return the largest `n` such that the first `n` `Persist`s produce `stored`.
+
+        Return -1 if there is no such `n`.
+        """
         found = essence(stored)
         for number in range(len(self.states) - 1, -1, -1):
             if essence(self.states[number]) == found:
@@ -154,7 +161,11 @@ class PersistModel:
         return self.put(HardState(term, None, index), NO_ENTRIES, snapshot, index + 1)
 
     def _snapshot_of_own(self) -> Persist:
-        """Return a `Persist` that compacts the log up to a committed entry, if there is one."""
+        """Return a `Persist` with a snapshot at a random committed entry in the log.
+
+        If the log has no committed entry after the current snapshot, the `Persist` contains only a
+        hard state.
+        """
         term, commit, _ = self._bounds()
         old = self.states[-1]
         log = old.entries
@@ -178,7 +189,7 @@ def _same(found: Stored, expected: Stored) -> None:
 
 
 def _close(storage: Storage) -> None:
-    """Close a storage that can be closed."""
+    """Call the storage's `close` method, if it has one."""
     close = getattr(storage, "close", None)
     if close is not None:
         close()
@@ -201,7 +212,7 @@ def _check_place(open_storage: Open, expected: Stored) -> None:
 
 
 def _writes(open_storage: Open, *written: tuple[HardState, Entries, Snapshot | None, int]) -> None:
-    """Write each `Persist` separately, reopening and comparing the storage after each."""
+    """Write one `Persist` at a time; after each, reopen the storage and check its contents."""
     model = PersistModel(Random(0), Stored())
     for values in written:
         with _opened(open_storage) as storage:
@@ -217,7 +228,7 @@ def _log(first: int, *terms: int) -> Entries:
 
 
 def a_new_place_is_empty(open_storage: Open) -> None:
-    """A new storage is empty, however often it is opened."""
+    """Check that a storage that was never written to is empty, even after it is reopened."""
     for _ in range(2):
         with _opened(open_storage) as storage:
             found = storage.load()
@@ -226,7 +237,7 @@ def a_new_place_is_empty(open_storage: Open) -> None:
 
 
 def term_vote_and_commit_index_are_kept_together(open_storage: Open) -> None:
-    """The term, the vote and the commit index of the last hard state are stored together.
+    """Check that the loaded term, vote and commit index all come from the last write.
 
     A term and a vote from different writes could let a server vote twice in one term.
     """
@@ -241,7 +252,7 @@ def term_vote_and_commit_index_are_kept_together(open_storage: Open) -> None:
 
 
 def entries_of_every_kind_are_kept(open_storage: Open) -> None:
-    """Commands, empty entries and configurations are stored, with small and large payloads."""
+    """Check that command, empty and configuration entries are stored, including large payloads."""
     kinds = Entries.of(
         [
             Entry(1, 1, kind=EntryKind.EMPTY),
@@ -255,7 +266,7 @@ def entries_of_every_kind_are_kept(open_storage: Open) -> None:
 
 
 def entries_replace_everything_from_their_first_index_on(open_storage: Open) -> None:
-    """New entries replace all stored entries at or after `entries.first_index`.
+    """Check that new entries replace all stored entries at or after `entries.first_index`.
 
     Stored entries beyond the last new entry are removed too.
     """
@@ -270,9 +281,10 @@ def entries_replace_everything_from_their_first_index_on(open_storage: Open) -> 
 
 
 def a_truncation_removes_the_tail(open_storage: Open) -> None:
-    """`truncate_from` removes entries, whether or not the `Persist` has new entries.
+    """Check that a `Persist` removes the entries at or after its `truncate_from` index.
 
-    If the `Persist` has new entries, the truncation is applied first.
+    The truncation applies whether or not the `Persist` has new entries, and precedes appending
+    them.
     """
     state = HardState(2)
     _writes(
@@ -286,7 +298,7 @@ def a_truncation_removes_the_tail(open_storage: Open) -> None:
 
 
 def a_snapshot_leaves_the_entries_behind_it(open_storage: Open) -> None:
-    """Storing a snapshot of a prefix of the log preserves the entries after that prefix."""
+    """Check that storing a snapshot preserves the log entries after the snapshot's index."""
     state = HardState(1, None, 3)
     _writes(
         open_storage,
@@ -298,7 +310,10 @@ def a_snapshot_leaves_the_entries_behind_it(open_storage: Open) -> None:
 
 
 def a_snapshot_replaces_a_log_that_it_contradicts(open_storage: Open) -> None:
-    """A snapshot beyond the log's end, or with a conflicting term, replaces the log (paper 7)."""
+    """Check that a snapshot beyond the log's end, or with a conflicting term, replaces the log.
+
+    Source: Raft paper, section 7.
+    """
     state = HardState(3)
     _writes(
         open_storage,
@@ -311,7 +326,7 @@ def a_snapshot_replaces_a_log_that_it_contradicts(open_storage: Open) -> None:
 
 
 def many_are_written_as_one_by_one(open_storage: Open) -> None:
-    """A group commit has the same result as separate writes in order."""
+    """Check that one `write` of many `Persist`s has the same result as one `write` for each."""
     model = PersistModel(Random(1), Stored())
     with _opened(open_storage) as storage:
         storage.write([model.next() for _ in range(50)])
@@ -319,7 +334,7 @@ def many_are_written_as_one_by_one(open_storage: Open) -> None:
 
 
 def nothing_is_forgotten_over_many_lives(open_storage: Open) -> None:
-    """Random sequences of writes are preserved when the storage is reopened many times."""
+    """Check that random sequences of writes survive when the storage is reopened many times."""
     for seed in range(5):
         rng = Random(seed)
         with _opened(open_storage) as storage:
@@ -342,7 +357,7 @@ STORAGE_CHECKS: tuple[Callable[[Open], None], ...] = (
     many_are_written_as_one_by_one,
     nothing_is_forgotten_over_many_lives,
 )
-"""All storage checks. Each check needs a separate, empty location."""
+"""All storage checks. Run each check on its own empty storage, such as a new directory."""
 
 
 # --- crashes
@@ -351,11 +366,12 @@ STORAGE_CHECKS: tuple[Callable[[Open], None], ...] = (
 def check_crashes(open_on: Callable[[SimulatedDisk], Storage], rng: Random, *, lives: int) -> None:
     """Repeatedly crash a storage on a simulated disk, and check the recovered state.
 
-    Each run ends after a random disk operation, with a process kill or a power loss. A power loss
-    discards unsynced writes, so a missing sync appears as a lost write.
+    Each simulated process ends after a random number of disk operations, with a process kill or a
+    power loss. A power loss discards unsynced writes, so a missing sync appears as a lost write.
 
     Args:
-        open_on: Opens the storage on a disk, which has the operations of `raft.wal.Files`.
+        open_on: A function that opens the storage on the given `SimulatedDisk`, which implements
+            `raft.wal.Files`.
         rng: Determines the writes, the crash points, and what survives each crash.
         lives: Number of times that the storage is opened, written to and crashed.
 
@@ -396,7 +412,10 @@ def _live(
     model: PersistModel,
     rng: Random,
 ) -> int:
-    """Write up to 60 batches or until the disk stops; return the number of `Persist`s written."""
+    """Write up to 60 random batches of `Persist`s, until the disk raises `DiskStopped`.
+
+    Return the number of `Persist`s whose write completed.
+    """
     written = 0
     with suppress(DiskStopped), _process(open_on, disk, written) as storage:
         _same(storage.load(), model.states[0])
@@ -412,7 +431,7 @@ def _process(
 ) -> Iterator[Storage]:
     """Open a storage for one simulated process, which ends when the `with` block exits.
 
-    The disk is stopped before the storage is closed, so that closing cannot write any data.
+    All disk writes are disabled before the storage is closed, as if the process had crashed.
 
     Raises:
         AssertionError: The storage can't be opened after the last crash.

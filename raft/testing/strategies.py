@@ -10,8 +10,8 @@ To test a property of your own application:
     def test_my_application(scenario):
         play(scenario, Cluster(seed=1, application=MyApplication))
 
-With `config=Config(trailing_entries=0)`, lagging servers receive snapshots, so `restore` is also
-tested on a non-empty state.
+With `config=Config(trailing_entries=0)`, lagging servers receive snapshots, which also tests
+calling `restore` on an application that already has state.
 
 >>> from hypothesis import find
 >>> from raft.testing import Cluster
@@ -82,7 +82,8 @@ SERVERS = 3
 REST = 5.0
 
 
-#: A placeholder for the leader at the time of the step, or the first server if there is no leader.
+#: A placeholder for a server name in a step. When the step is performed, the placeholder is
+#: replaced by the name of the leader, or of the first server if there is no leader.
 LEADER = "leader"
 
 
@@ -121,15 +122,15 @@ def calls(method: str, *args: SearchStrategy[Any], servers: int = SERVERS) -> Se
     """Return a strategy for steps that call the input method `method` of a random server.
 
     Args:
-        method: The input's name; the time argument is added automatically.
-        args: A strategy for each argument before the time.
+        method: The name of the input method. The `now` argument is added automatically.
+        args: A strategy for each argument that precedes `now`.
         servers: The number of servers.
     """
     return st.builds(Call, _names(servers), st.just(method), st.tuples(*args))
 
 
 def faults(servers: int = SERVERS) -> SearchStrategy[Step]:
-    """Return a strategy for crashes, restarts, partitions, repairs, pauses and compactions."""
+    """Return a strategy for crashes, restarts, partitions, healing, pauses and compactions."""
     names = _names(servers)
     return _one_of(
         st.builds(Restart, names),
@@ -157,8 +158,8 @@ def scenarios(
     """Return a strategy for lists of steps that interleave client calls with faults.
 
     Args:
-        uses: Strategies from `proposals` or `calls`, or custom strategies. Each step is equally
-            likely to come from `uses` or to be a fault.
+        uses: Strategies for client steps, either returned by `proposals` or `calls`, or custom.
+            Each step is equally likely to come from `uses` or to be a fault.
         servers: The number of servers.
         steps_max: Maximum number of steps.
     """
@@ -175,10 +176,10 @@ def play(
 
     Args:
         scenario: The steps.
-        cluster: An empty cluster, which is bootstrapped here, or a cluster that already has
+        cluster: An empty cluster, which this function bootstraps, or a cluster that already has
             servers.
         servers: Number of servers with which to bootstrap an empty cluster.
-        heals: Whether all faults stop after the last step, and the cluster must recover.
+        heals: Whether to remove all faults after the last step and check that the cluster recovers.
 
     Raises:
         InvariantBroken: An invariant is broken, or the cluster makes no progress after all faults
@@ -254,7 +255,7 @@ class ClusterMachine(RuleBasedStateMachine):
 
     @rule(fault=st.runner().flatmap(lambda machine: faults(machine.servers)))
     def suffer(self, fault: Step) -> None:
-        """Inject or repair a fault."""
+        """Perform one step from `faults`, such as injecting or removing a fault."""
         self.take(fault)
 
     def teardown(self) -> None:

@@ -1,35 +1,39 @@
 """Exports a run as a trace that can be checked against etcd's TLA+ specification of Raft.
 
-This module translates a simulated run into the events of etcd-io/raft's state_trace.go. It passes
-each line to a callback and writes no files.
+This module translates a simulated run into the events of etcd-io/raft's state_trace.go. Each event
+is one line of JSON, which is passed to a callback; the module writes no files.
 
     cluster = TlaTrace(lines.append).cluster(seed=1)
 
-TLC checks the lines against etcd-io/raft's tla/Traceetcdraft.tla and .cfg and tla/etcdraft.tla. A
-few hundred lines take seconds. That repository's tla/README.md gives the command, which needs
-CommunityModules. The traces were tested with TLC 2.15 without CommunityModules. To run TLC without
-CommunityModules, put the lines in a module that defines `TraceLog`, define the few operators that
-are missing, and remove the definitions that use `TLCGet`. In that setup, a trace is accepted if TLC
-reaches and executes the trace's last line.
+The model checker TLC checks the trace against the files tla/Traceetcdraft.tla,
+tla/Traceetcdraft.cfg and tla/etcdraft.tla of etcd-io/raft. Checking a few hundred lines takes
+seconds. That repository's tla/README.md gives the command, which needs the TLA+ CommunityModules.
+The traces were tested with TLC 2.15 without CommunityModules. To run TLC without CommunityModules,
+put the trace in a TLA+ module that defines `TraceLog`, define the few operators that
+CommunityModules would provide, and remove the definitions that use `TLCGet`. In that setup, a trace
+is accepted if TLC reaches and executes the trace's last line.
 
-The specification lacks four features: pre-vote, check-quorum, commit indexes in votes, and joint
-configurations. `TlaTrace` disables the first three features, and a traced run must not use joint
-configurations. Reads, transfers and forwarding are not traced. As in etcd, a received message is
-logged with the server's state before the message is handled. Every other event is logged with the
-state after the event. The trace identifies servers by number instead of by name. A server's own
-vote and acknowledgement are messages to itself, which take effect when they are durable.
+The specification lacks four features: pre-vote, check-quorum, commit indexes in vote messages, and
+joint configurations. `TlaTrace` disables the first three features, and a traced run must not use
+joint configurations. Reads, leadership transfers and proposal forwarding are not traced. As in
+etcd, a received message is logged with the server's state before the message is handled. Every
+other event is logged with the state after the event. The trace identifies servers by number instead
+of by name. A candidate's vote for itself, and a leader's acknowledgement of its own entries, are
+traced as messages from the server to itself. Such a message is received when the vote or the
+entries are durable.
 
 TLC also rejects a correct run if it contains something that the specification excludes:
 
-- duplicated messages, priorities, demoted voters, or delayed outputs (`poll_delay`);
-- a vote that is refused only because the term's leader is known;
+- duplicated messages, election priorities, demoted voters, or delayed outputs (`poll_delay`);
+- a vote request that is rejected only because the voter already knows the leader of that term;
 - a crash during a write, because the specification treats pending writes as durable;
 - a restart with a lower commit index than before. etcd persists every commit index, and the Raft
-  paper persists none. The specification's `Restart` must allow every `commitIndex` up to the
-  durable one, with the configuration as of that index;
-- a snapshot, unless its receiver has no committed entries. Even then, the response has the subtype
-  "snapshot", which `LoglineIsAppendEntriesResponse` does not list;
-- the last heartbeat to a removed member, which notifies it of the removal.
+  paper persists none. To accept such a run, change the specification's `Restart` to allow every
+  `commitIndex` up to the durable commit index, with the configuration as of that index;
+- a snapshot that is sent to a server with committed entries. If the server has no committed
+  entries, the response has the subtype "snapshot", which the specification's
+  `LoglineIsAppendEntriesResponse` does not list either;
+- the last heartbeat to a removed member, which notifies the member of its removal.
 
 Source: etcd-io/raft state_trace.go and tla/Traceetcdraft.tla.
 """
@@ -64,7 +68,8 @@ _ROLES = {
 }
 #: The events that form a server's initial state in the specification.
 _BOOTSTRAP = {"InitState", "BecomeFollower", "ApplyConfChange"}
-#: For each message: etcd's message type, and the name used in its send and receive events.
+#: Maps each message class to etcd's message type, and to the message's name in the trace's
+#: `Send...` and `Receive...` events.
 _MESSAGES: dict[type, tuple[str, str]] = {
     AppendEntries: ("MsgApp", "AppendEntriesRequest"),
     AppendEntriesResponse: ("MsgAppResp", "AppendEntriesResponse"),
@@ -79,20 +84,20 @@ _MESSAGES: dict[type, tuple[str, str]] = {
 class _Shown:
     """The state of a server according to the trace written so far.
 
-    The `Raft` object is ahead of the trace: it has handled a whole input before its first output
-    for that input is polled.
+    This state can lag behind the server's `Raft` object, which handles an input completely before
+    the first resulting output is polled and traced.
 
     Attributes:
         life: The sequence number of the server's process.
         role: The server's role.
-        term: The last term for which this process campaigned.
+        term: The last term in which the server's current process was a candidate.
         last_index: The last log index, while the server is a candidate or the leader.
         commit: The commit index, while the server is the leader.
         configuration: The configuration in effect.
         vote: The last term in which the server voted for itself, and the `seq` of the `Persist`
             that stores that vote. The `seq` is 0 once the vote is durable.
-        writes: The last index of each pending `Persist` that the server wrote as the leader, by
-            `seq`.
+        writes: Maps the `seq` of each unsynced `Persist` that the server wrote as the leader to the
+            index of the last entry in that `Persist`.
     """
 
     __slots__ = ("commit", "configuration", "last_index", "life", "role", "term", "vote", "writes")
@@ -107,7 +112,7 @@ class _Shown:
 
 
 class TlaTrace:
-    """Writes one line of JSON for each step that the specification defines.
+    """Traces a simulated cluster: one line of JSON for each action of etcd's TLA+ specification.
 
     Args:
         write: Called with each line, without the line terminator.
@@ -135,7 +140,7 @@ class TlaTrace:
     # --- the cluster's hooks
 
     def _entered(self, name: str, method: str, args: tuple[Any, ...]) -> None:
-        """Log an input of a server, with the state before the input."""
+        """Trace an input of a server, with the state before the input."""
         self._ready()
         self._born(name)
         self._catch_up(name)
@@ -145,7 +150,7 @@ class TlaTrace:
             self._persisted(name, args[0])
 
     def _left(self, name: str, output: Any) -> None:
-        """Log an output of a server, with the state after the output."""
+        """Trace an output of a server, with the state after the output."""
         if self._unready is not None and self._unready[0] != name:
             self._ready()
         self._born(name)
@@ -172,16 +177,16 @@ class TlaTrace:
     # --- events
 
     def _ready(self) -> None:
-        """Log etcd's `Ready` event, which releases the writes and messages of the last input.
+        """Trace etcd's `Ready` event, which persists and sends the outputs of the last input.
 
-        No `Ready` is logged for the events that make up the specification's initial state.
+        No `Ready` is traced for the events that make up the specification's initial state.
         """
         unready, self._unready = self._unready, None
         if unready is not None and unready[0] in self._begun:
             self._show("Ready", unready[0], machine=unready[1])
 
     def _born(self, name: str) -> None:
-        """Log the start of a process."""
+        """Trace `InitState` for a server, if its current process has not been traced yet."""
         assert self._cluster is not None, "this TlaTrace has not created a cluster"
         life = self._cluster.machines[name].life
         if name not in self._shown or self._shown[name].life != life:
@@ -194,13 +199,13 @@ class TlaTrace:
                 self._show("BecomeFollower", name)
 
     def _joined(self, name: str) -> None:
-        """Log a new member's initial state, even if the member has had no input yet."""
+        """Trace a new member's initial state, even if the member has had no input yet."""
         assert self._cluster is not None, "this TlaTrace has not created a cluster"
         if name not in self._shown and name in self._cluster.machines:
             self._born(name)
 
     def _role_changed(self, name: str, role: Role, term: int) -> None:
-        """Log a new role."""
+        """Trace a server's transition to follower, candidate or leader."""
         shown = self._shown[name]
         shown.role = role
         if role is Role.CANDIDATE:
@@ -213,7 +218,7 @@ class TlaTrace:
             self._show("BecomeFollower", name)
 
     def _campaigned(self, name: str, term: int) -> None:
-        """Log a candidacy, and the candidate's vote for itself."""
+        """Trace that a server became a candidate in `term` and voted for itself."""
         shown, machine = self._shown[name], self._machine(name)
         shown.term, shown.last_index = term, machine.last_index
         shown.writes.clear()
@@ -221,9 +226,9 @@ class TlaTrace:
         self._show("SendRequestVoteResponse", name, _own_vote(machine))
 
     def _catch_up(self, name: str) -> None:
-        """Log any new term of a candidate, and any new entries or commit index of a leader.
+        """Trace a candidate's new term, or a leader's new entries and commit index, if any.
 
-        Nothing is logged for a leader whose `Raft` has already advanced to a later term, because
+        Nothing is traced for a leader whose `Raft` has already advanced to a later term, because
         that `Raft` has discarded its leader state.
         """
         shown, machine = self._shown[name], self._machine(name)
@@ -238,7 +243,7 @@ class TlaTrace:
                 self._appended(name)
 
     def _appended(self, name: str) -> None:
-        """Log a leader's new entries."""
+        """Trace the entries that a leader has appended since its last traced entry."""
         shown, machine = self._shown[name], self._machine(name)
         for entry in machine.entries(shown.last_index + 1, machine.last_index):
             if entry.configuration is None:
@@ -252,7 +257,7 @@ class TlaTrace:
         self._show("SendAppendEntriesResponse", name, _own_acknowledgement(machine, entry.index))
 
     def _written(self, name: str, persist: Persist) -> None:
-        """Record a pending write of the server's own vote or entries."""
+        """Record an unsynced write of a candidate's vote for itself, or of a leader's entries."""
         shown, machine, state = self._shown[name], self._machine(name), persist.hard_state
         if machine.role is Role.CANDIDATE and state.term > shown.vote[0]:
             shown.vote = state.term, persist.seq
@@ -260,7 +265,7 @@ class TlaTrace:
             shown.writes[persist.seq] = persist.entries.last_index
 
     def _persisted(self, name: str, seq: int) -> None:
-        """Log that a candidate's own vote, or a leader's own entries, have become durable."""
+        """Trace that a candidate's own vote, or a leader's own entries, have become durable."""
         shown, machine = self._shown[name], self._machine(name)
         durable = [shown.writes.pop(number) for number in list(shown.writes) if number <= seq]
         if shown.role is Role.LEADER and durable:
@@ -278,7 +283,7 @@ class TlaTrace:
         return self._cluster.machine(name)
 
     def _number(self, name: str | None) -> str:
-        """Return a server's number in the trace; 0 for None."""
+        """Return the number that identifies a server in the trace, as a string; "0" for None."""
         if name is None:
             return "0"
         return self._numbers.setdefault(name, str(len(self._numbers) + 1))

@@ -18,9 +18,9 @@ from raft.raft import Raft
 from raft.testing.cluster import Cluster
 from raft.testing.tracer import Record, Tracer, plain
 
-#: Outputs that are not events.
+#: The class names of the outputs that are I/O requests, for which no `event` record is written.
 EFFECTS = ("SendMessage", "Persist")
-#: Number of entries at the end of a log whose terms are shown.
+#: Number of entries at the end of a Raft log whose terms are included in a `state` record.
 _LOG_SHOWN = 24
 
 
@@ -40,7 +40,7 @@ def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
 
 
 def state(machine: Raft) -> Record:
-    """Return the state of a server.
+    """Return a server's role, term, vote, leader, commit index, log and members as trace fields.
 
     The `log` field describes only the most recent entries. It contains the index of the first of
     those entries, followed by the term of each.
@@ -59,7 +59,7 @@ def state(machine: Raft) -> Record:
 
 
 def message(sent: Message) -> Record:
-    """Return the fields of a message; entries are reduced to their count."""
+    """Return the trace fields of a Raft message; `entries` is only the number of log entries."""
     record = {"type": type(sent).__name__, **plain(sent)}
     for common in ("to", "source", "chunk"):
         record.pop(common, None)

@@ -1,7 +1,7 @@
-"""A server's disk that stores the real bytes of the write-ahead log, with torn writes.
+"""A simulated disk that stores the write-ahead log in its real format, and can tear writes.
 
-`WalDisk` is slower than `raft.testing.Disk`, but tests `raft.wal` at every crash. All durable
-writes must be recovered, and unsynced writes may be recovered in part.
+`WalDisk` is slower than `raft.testing.Disk`, but tests the recovery code of `raft.wal` at every
+crash. All durable writes must be recovered, and unsynced writes may be recovered in part.
 """
 
 from __future__ import annotations
@@ -19,10 +19,11 @@ from raft.wal.storage import WalStorage
 
 
 class WalDisk(Disk):
-    """The disk of one server, with segments of `raft.wal`.
+    """The simulated disk of one server, which stores the log in `raft.wal` segment files.
 
     Args:
-        rng: Determines what survives a crash.
+        rng: The random generator that chooses the segment and sector sizes, and decides which
+            unsynced data survives a crash.
         trailing: Number of entries covered by the snapshot that are retained in the log.
     """
 
@@ -79,6 +80,6 @@ class WalDisk(Disk):
         self._base = stored.entries.first_index - 1 if self._entries else covered
 
     def stored(self) -> Stored:
-        """Return the recovered state, with the application's durable index."""
+        """Return the state recovered from the WAL, with `applied` from the last checkpoint."""
         stored = self._driver.load()
         return evolve(stored, applied=self.applied)

@@ -1,1 +1,1 @@
-"""Tag expressions: Go's regular expressions, evaluated at a bounded cost."""
+"""Regular expressions in Go's syntax for the tag filters of queries, with a bounded search cost."""

@@ -1,7 +1,7 @@
 """Character sets of regular expressions: ranges, Unicode categories and scripts.
 
 This module defines case-sensitive and case-insensitive sets, and the Perl and POSIX classes of
-ASCII characters. It is independent of syntax and programs.
+ASCII characters. The module does not depend on the parser or on the compiled form of an expression.
 
 Sources: RE2's syntax page; Go's regexp/syntax (perl_groups.go, unicode tables and folding).
 """
@@ -57,10 +57,10 @@ POSIX_CLASSES: Final[Mapping[str, tuple[Range, ...]]] = {
 
 @frozen
 class NamedClass:
-    """A named character class, defined by ranges, by category or by script.
+    """A named character class, defined by code point ranges, a Unicode category or a script.
 
     Attributes:
-        ranges: The code points of the class.
+        ranges: The inclusive (first, last) ranges of the class's code points.
         category: The prefix of the class's Unicode general categories, such as `L` or `Lu`.
         script: The Unicode script of the class.
         negated: Whether the class matches the complement instead.
@@ -72,7 +72,7 @@ class NamedClass:
     negated: bool = False
 
     def accepts(self, codes: tuple[int, ...]) -> bool:
-        """Return whether the class matches a character; `codes` lists its case variants."""
+        """Return whether the class matches a character, given the character's case variants."""
         return any(map(self._holds, codes)) is not self.negated
 
     def _holds(self, code: int) -> bool:
@@ -99,7 +99,7 @@ def unicode_class(name: str, *, negated: bool) -> NamedClass | None:
 
 
 class CharacterSet:
-    """The characters that one instruction accepts.
+    """The set of characters that one instruction of a compiled regular expression matches.
 
     Case is folded before the set is negated: `(?i)[^k]` rejects K and the Kelvin sign too.
 
@@ -134,7 +134,10 @@ class CharacterSet:
 
 
 def _bounds(ranges: Iterable[Range]) -> list[int]:
-    """Return the alternating start and end boundaries of the ranges, which may overlap."""
+    """Merge overlapping ranges, and return them as a sorted list [start, end, start, end, ...].
+
+    Each returned end is exclusive.
+    """
     joined: list[list[int]] = []
     for first, last in sorted(ranges):
         if joined and first <= joined[-1][1]:

@@ -1,12 +1,14 @@
-r"""A parser that compiles Go's (RE2's) regular expression syntax into programs.
+r"""A parser that compiles Go's (RE2's) regular expression syntax into lists of instructions.
 
 Apart from the size limit in program.py, the parser accepts and rejects the same expressions as Go.
-Each rejection has a named reason. The parser does not run programs. It reads an expression in one
-pass with an explicit stack, so deep nesting cannot exhaust Python's stack.
+Each rejection raises `InvalidExpression` with a `reason` identifier. The parser does no matching.
+The parser reads an expression in one pass with an explicit stack, so deep nesting cannot exhaust
+Python's stack.
 
 Sources: RE2's syntax page; Go's regexp/syntax (parse.go) with the `Perl` flags, which
 `regexp.MatchString` uses. Where RE2 and Go differ, this parser follows Go, because Serf is written
-in Go. RE2 and Go differ in `\C`, in non-ASCII group names, and in counts with a leading zero.
+in Go. RE2 and Go differ in `\C`, in non-ASCII group names, and in repeat counts with a leading
+zero.
 """
 
 from __future__ import annotations
@@ -74,7 +76,7 @@ _FLAG_LETTERS: Final = dict(zip("imsU", _Flags, strict=True))
 
 
 class _Group:
-    """An open group: its finished alternatives, and the pieces of the current alternative."""
+    """A parenthesised group that is being parsed, with the alternatives compiled so far."""
 
     __slots__ = ("captures", "choices", "flags_outside", "pieces")
 
@@ -90,7 +92,7 @@ class _Group:
         self.pieces = []
 
     def close(self) -> Fragment:
-        """Return the whole group."""
+        """Finish the last alternative, and return the compiled fragment of the whole group."""
         self.end_choice()
         whole = alternated(self.choices)
         return captured(whole) if self.captures else whole
@@ -114,7 +116,7 @@ class _Parser:
         self._posix_end = -1
 
     def parse(self) -> Fragment:
-        """Return the program of the whole expression."""
+        """Parse the whole regular expression, and return its compiled instructions."""
         readers: dict[str, Callable[[], None]] = {
             "(": self._open,
             "|": self._bar,
@@ -266,7 +268,7 @@ class _Parser:
     # --- escapes
 
     def _backslash(self) -> None:
-        """Read an escape outside of brackets."""
+        """Parse a backslash escape sequence outside a bracketed character class."""
         letter = self._text[self._at + 1 : self._at + 2]
         if letter == "Q":
             begin = self._at + 2
@@ -325,7 +327,7 @@ class _Parser:
     # --- brackets
 
     def _bracket(self) -> None:
-        """Read a class in brackets."""
+        """Parse a bracketed character class, such as `[^a-z]`."""
         start = self._at
         ranges: list[Range] = []
         classes: list[NamedClass] = []
@@ -343,7 +345,7 @@ class _Parser:
         self._push_set(ranges, classes, negated=negated)
 
     def _posix_class(self) -> NamedClass | None:
-        """Read a class such as `[:alpha:]`; return None if something else follows."""
+        """Parse a POSIX class such as `[:alpha:]`; return None if none starts at this position."""
         begin = self._at + 2
         if not self._text.startswith("[:", self._at):
             return None
@@ -363,7 +365,7 @@ class _Parser:
         return self._escaped_class() if self._text.startswith("\\", self._at) else None
 
     def _range(self, bracket: int) -> Range:
-        """Read one character or one character range of a class."""
+        """Parse one character, or one range such as `a-z`, inside a bracketed character class."""
         start = self._at
         low = high = self._bracket_character(bracket)
         # A hyphen before the closing bracket is a literal.
@@ -386,13 +388,14 @@ class _Parser:
 
 
 def parse_expression(expression: str) -> Fragment:
-    """Return the program of an expression in Go's syntax.
+    """Compile a regular expression in Go's syntax into a fragment of matching instructions.
 
     Args:
         expression: The expression's text, in which surrogates represent invalid UTF-8 bytes.
 
     Raises:
-        InvalidExpression: The expression is invalid in Go, or its program exceeds `SIZE_MAX`.
+        InvalidExpression: The expression is invalid in Go, or compiles to more than `SIZE_MAX`
+            instructions.
 
     Complexity: O(length), plus O(`SIZE_MAX`) for each level of nesting.
     """

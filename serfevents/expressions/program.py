@@ -1,9 +1,9 @@
 """The compiled form of regular expressions, and the operators that combine fragments.
 
-A program is a list of instructions with relative jumps, so a repeated piece can be copied
-unchanged. A program only decides whether an expression matches: lazy and greedy repeats are the
-same, and groups are not captured. This module enforces the size limits, and is independent of the
-syntax and of the search.
+A program is a list of instructions with relative jumps, so the instructions of a repeated
+subexpression can be copied unchanged. A program only decides whether an expression matches: lazy
+and greedy repeats compile to the same instructions, and groups are not captured. This module
+enforces the size limits, and is independent of the syntax and of the search.
 
 Source: Thompson, "Regular Expression Search Algorithm" (1968); Russ Cox, "Regular Expression
 Matching: the Virtual Machine Approach" (2009); RE2's and Go's limits on repeats and nesting.
@@ -45,14 +45,14 @@ class Assertion(IntFlag):
 
 @frozen
 class Split:
-    """Continue with both the next instruction and the instruction at the relative `offset`."""
+    """An instruction that branches to both the next instruction and the relative `offset`."""
 
     offset: int
 
 
 @frozen
 class Jump:
-    """Continue with the instruction at the relative `offset`."""
+    """An instruction that jumps by `offset` instructions; a negative offset jumps backwards."""
 
     offset: int
 
@@ -63,7 +63,7 @@ Instruction: TypeAlias = CharacterSet | Assertion | Split | Jump
 
 @frozen
 class Fragment:
-    """A piece of a program, entered at its first instruction and exited after its last.
+    """A compiled subexpression, entered at its first instruction and exited after its last.
 
     Attributes:
         instructions: The fragment's instructions.
@@ -109,14 +109,15 @@ def repeated(fragment: Fragment, least: int, most: int | None, *, counted: bool)
     """Return a fragment repeated `least` to `most` times.
 
     Args:
-        fragment: The piece to repeat.
+        fragment: The compiled subexpression to repeat.
         least: Minimum number of repeats, >= 0.
         most: Maximum number of repeats, >= `least`; None if there is no upper limit.
-        counted: Whether the repeat was written with a count. `COPIES_MAX` limits only counted
-            repeats.
+        counted: Whether the repeat was written with a count in braces, such as `{2,3}`.
+            `COPIES_MAX` limits only counted repeats.
 
     Raises:
-        InvalidExpression: The result needs more copies, instructions or nesting than allowed.
+        InvalidExpression: The result exceeds `COPIES_MAX` copies of a subexpression, `SIZE_MAX`
+            instructions or `HEIGHT_MAX` nesting levels.
     """
     copies = fragment.copies
     if counted:
@@ -146,7 +147,10 @@ def repeated(fragment: Fragment, least: int, most: int | None, *, counted: bool)
 def _over(
     fragments: Sequence[Fragment], instructions: Sequence[Instruction], copies: int | None = None
 ) -> Fragment:
-    """Return the fragment that applies an operator to its operands, and enforce the limits."""
+    """Return a fragment of `instructions`, one nesting level above its operands `fragments`.
+
+    Raise `InvalidExpression` if the fragment exceeds `SIZE_MAX` or `HEIGHT_MAX`.
+    """
     _check_size(len(instructions))
     height = 1 + max((each.height for each in fragments), default=0)
     if height > HEIGHT_MAX:
@@ -159,7 +163,7 @@ def _over(
 
 
 def _check_size(size: int) -> None:
-    """Reject a program that is too large, before its memory is allocated."""
+    """Raise `InvalidExpression` if the instruction count `size` exceeds `SIZE_MAX`."""
     if size > SIZE_MAX:
         raise InvalidExpression(
             "too-large", f"the expression compiles to more than {SIZE_MAX} instructions"

@@ -1,15 +1,16 @@
 """Tests whether a tag's value matches the regular expression in a query's filter.
 
-Serf filters use Go's regular expressions, which are RE2's. This module implements the search, and
-parser.py implements the syntax. A search follows all possible matches simultaneously and never
-backtracks. The search iterates over instructions instead of characters. Each instruction has a bit
-mask of the text positions at which a partial match has reached that instruction.
+Serf filters use Go's regular expressions, which have RE2's syntax. This module implements the
+search, and parser.py implements the syntax. A search follows all possible matches simultaneously
+and never backtracks. The search iterates over the instructions of the compiled expression (the
+program), instead of over the characters of the text. Each instruction has a bit mask of the text
+positions at which a partial match has reached that instruction.
 
 Cost: one step runs one instruction for all positions together, so most searches take at most as
 many steps as the program has instructions. An instruction runs more than once only inside an
 unbounded repeat such as `*`, when the repeat reaches new positions. A search that would take more
-than `STEPS_MAX` steps is rejected, and so is an expression whose program would exceed `SIZE_MAX`.
-RE2 and Go accept such searches and expressions.
+than `STEPS_MAX` steps is rejected, and so is an expression whose program would exceed `SIZE_MAX`
+instructions. RE2 and Go accept such searches and expressions.
 
 An RE2 binding is not used, for three reasons: RE2 is a compiled library, it differs from Go in the
 cases listed in parser.py, and it lets a single expression from a peer use megabytes of memory. The
@@ -18,9 +19,9 @@ tests compare this module with RE2.
 A tag that is not UTF-8 is decoded with `surrogateescape`, and each escaped byte is read as U+FFFD,
 as in Go.
 
-Source: RE2 (wiki Syntax); Go's regexp; serf/query.go shouldProcessQuery; sets of positions as bits:
-Baeza-Yates and Gonnet, "A New Approach to Text Searching" (1992), applied here to the text instead
-of the pattern.
+Source: RE2 (wiki Syntax); Go's regexp; serf/query.go shouldProcessQuery; Baeza-Yates and Gonnet, "A
+New Approach to Text Searching" (1992). That paper uses bit masks for positions in the pattern,
+whereas this module uses them for positions in the text.
 """
 
 from __future__ import annotations
@@ -53,8 +54,9 @@ class _Text:
     A position is before a character or at the end. Bit `n` of an integer represents position `n`.
 
     Attributes:
-        everywhere: The set of all positions.
-        steps: Steps spent on evaluating character sets.
+        everywhere: The bit mask that contains all positions.
+        steps: The number of search steps spent on character sets: one for each distinct character
+            of the string, per set.
     """
 
     __slots__ = ("_characters", "_end", "_known", "everywhere", "steps")
@@ -107,11 +109,11 @@ class _Text:
 
 
 class TagExpression:
-    """A compiled expression, as returned by `compile_expression`.
+    """A compiled regular expression for a tag filter, as returned by `compile_expression`.
 
     Attributes:
         expression: The source text.
-        size: The number of instructions in the program.
+        size: The number of instructions that the expression compiles to.
         outcome: Given a string, returns whether any part of the string matches, and the number of
             search steps. If the number of steps exceeds `STEPS_MAX`, the search was aborted.
     """
@@ -137,7 +139,8 @@ class TagExpression:
             InvalidExpression: The search would take more than `STEPS_MAX` steps (reason
                 `too-costly`).
 
-        Complexity: O(`size`) steps; with repeats that have no upper limit O(`size` * length).
+        Complexity: O(`size`) steps, or O(`size` * len(`text`)) steps if the expression has an
+        unbounded repeat such as `*`.
 
         >>> compile_expression("^web-[0-9]+$").search("web-12")
         True
@@ -185,7 +188,7 @@ class TagExpression:
 
 
 def check_steps(steps: int) -> None:
-    """Reject a search that took, or would take, too many steps.
+    """Check that a regular expression search took at most `STEPS_MAX` steps.
 
     Raises:
         InvalidExpression: The search exceeds the limit (reason `too-costly`).
@@ -197,14 +200,14 @@ def check_steps(steps: int) -> None:
 
 
 def compile_expression(expression: str) -> TagExpression:
-    """Compile an expression of a filter.
+    """Compile the regular expression of a query's tag filter.
 
     Args:
         expression: A regular expression in the syntax of RE2 and Go. Matching is not anchored.
 
     Raises:
-        InvalidExpression: The expression is invalid in RE2, or its program is too large; see
-            `reason`.
+        InvalidExpression: The expression is invalid in RE2, or compiles to too many instructions.
+            The exception's `reason` identifies the problem.
 
     Complexity: O(length + `SIZE_MAX`) for each level of nesting.
 

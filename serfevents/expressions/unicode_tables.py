@@ -3,7 +3,7 @@
 Python's `unicodedata` has no scripts, and its version depends on the Python version. All members of
 a cluster must agree on what a filter matches, so this module has its own packed tables. The tables
 contain runs of adjacent code points of one class, and the groups of code points that case folding
-treats as equal. They are unpacked on first use.
+treats as equal. The tables are unpacked on first use.
 
 Sources: the Unicode Character Database 15.0 (General_Category, Script, simple case folding), as
 provided by RE2 and Go's `unicode` package. tests/serfevents/make_unicode_tables.py generated the
@@ -86,7 +86,10 @@ def _scripts() -> tuple[list[int], list[str]]:
 
 
 def _runs(packed: str, names: tuple[str, ...]) -> tuple[list[int], list[str]]:
-    """Return the first code point of each run, and the category or script of each run."""
+    """Return the first code point of each run, and the category or script of each run.
+
+    A run is a range of adjacent code points with the same category or script.
+    """
     numbers = _numbers(packed)
     starts, owners, start = [], [], 0
     for owner in numbers:
@@ -98,7 +101,7 @@ def _runs(packed: str, names: tuple[str, ...]) -> tuple[list[int], list[str]]:
 
 @cache
 def _orbits() -> dict[int, tuple[int, ...]]:
-    """Return the case-folding groups with several code points, keyed by each code point."""
+    """Map each code point that has case variants to all its variants, including itself."""
     numbers = _numbers(_ORBITS)
     found: dict[int, tuple[int, ...]] = {}
     first = 0
