@@ -49,7 +49,7 @@ def run(words: Sequence[str]) -> int:
 
 
 def call(name: str, arguments: Sequence[str]) -> int:
-    """Load a command and run it."""
+    """Import the module of the subcommand `name`, run it, and return its exit code."""
     # Avoid garbage collection of the imported modules, both during the import and at exit.
     atexit.register(gc.freeze)
     gc.disable()

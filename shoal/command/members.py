@@ -31,7 +31,10 @@ def main(arguments: Sequence[str], program: str) -> int:
 
 
 def describe(node: Node) -> tuple[str, ...]:
-    """Return a member's table row, whose "store" column contains the member's store port."""
+    """Return a member's table row: name, address, state, store port and tags.
+
+    The store port is empty if the member is not a server of the store.
+    """
     known = dict(decode_member(node).tags)
     server = parse_server(known.pop(TAG, ""))
     store = "" if server is None else f":{server.port}"

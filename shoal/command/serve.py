@@ -73,7 +73,7 @@ def main(arguments: Sequence[str], program: str) -> int:
 
 
 def tls_files(options: argparse.Namespace) -> tuple[str, str, str] | None:
-    """Return the files of the three TLS flags; None if none is given."""
+    """Return the paths of the CA, certificate and key files, or None if no TLS flag is given."""
     files = options.tls_ca_file, options.tls_cert_file, options.tls_key_file
     if any(files) and not all(files):
         raise ValueError("--tls-ca-file, --tls-cert-file and --tls-key-file must be given together")
@@ -81,7 +81,10 @@ def tls_files(options: argparse.Namespace) -> tuple[str, str, str] | None:
 
 
 def consensus(election_timeout: float | None) -> raft.Config | None:
-    """Return the Raft configuration for an election timeout, with ten heartbeats per timeout."""
+    """Return a Raft configuration whose heartbeat interval is a tenth of `election_timeout`.
+
+    `election_timeout` is in seconds. If it is None, return None, which selects the defaults.
+    """
     if election_timeout is None:
         return None
     if not 0.05 <= election_timeout <= 60:
@@ -98,7 +101,7 @@ def tag(value: str) -> tuple[str, str]:
 
 
 def add_flags(parser: argparse.ArgumentParser) -> None:
-    """Add the arguments of a server."""
+    """Add the command-line flags of `shoal serve` to `parser`."""
     add = parser.add_argument
     add("--directory", type=text, required=True, help="data directory; created if missing")
     add(
@@ -197,7 +200,11 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
 
 
 async def serve(node: Node, expect: int, port: Address | None = None) -> int:
-    """Run a server until it is cancelled or stops permanently."""
+    """Run the server `node` until the task is cancelled or the server stops permanently.
+
+    `expect` is the value of `--expect`, or 0. `port` is the address on which to serve metrics; None
+    disables the metrics endpoint.
+    """
     try:
         await node.start()
     except CannotStart as error:
@@ -235,7 +242,7 @@ async def offer_metrics(node: Node, expect: int, at: Address) -> None:
 
 
 def with_flags(text: str) -> str:
-    """Return a message with the argument names of `Node` replaced by flag names.
+    """Replace the `Node` argument names in an error message with their command-line flags.
 
     >>> with_flags("bind='x:y': not a port"), with_flags("choose another store_port=")
     ("--bind 'x:y': not a port", 'choose another --store-port')
@@ -272,7 +279,7 @@ def places(node: NodeCore) -> str:
 
 
 def status(node: NodeCore, expect: int) -> str:
-    """Return a status line: whether the store is available, or which servers are missing."""
+    """Return a status line that reports that the store is ready, or what the server waits for."""
     machine = node.machine
     assert machine.store is not None
     raft = machine.store.raft
@@ -292,11 +299,12 @@ def status(node: NodeCore, expect: int) -> str:
 
 
 def describe_bootstrap_wait(servers: Mapping[str, ServerInfo], expect: int) -> str:
-    """Describe what a server without a cluster is waiting for.
+    """Describe what a server that does not belong to a Raft cluster yet is waiting for.
 
     Args:
         servers: The known servers by ID, including this one.
-        expect: Number of servers needed to bootstrap a cluster; 0 if this server only joins one.
+        expect: Number of servers needed to bootstrap a cluster; 0 if this server never bootstraps,
+            and only joins an existing cluster.
     """
     here = [known for known in servers.values() if known.is_alive]
     if not expect and len(here) < 2:

@@ -67,7 +67,7 @@ def _nodes(text: str) -> int:
 
 
 def _films(options: argparse.Namespace, parser: Parser) -> list[Film]:
-    """Return the replays for the page."""
+    """Return one replay for each named scenario, or a single replay of the named trace files."""
     names = list(SCENARIOS) if options.what == ["all"] else options.what
     if all(name in SCENARIOS for name in names):
         return [shoot(name, seed=options.seed, nodes=options.nodes) for name in names]
@@ -85,7 +85,7 @@ def _films(options: argparse.Namespace, parser: Parser) -> list[Film]:
 
 
 def _read(name: str, parser: Parser) -> list[Record]:
-    """Return the records of a file."""
+    """Return the trace records in the file `name`; exit with a usage error if it is invalid."""
     if name in SCENARIOS or not Path(name).is_file():
         parser.error(f"{name!r} is neither a scenario nor a file")
     try:

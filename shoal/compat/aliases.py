@@ -47,7 +47,8 @@ MODULES: dict[str, str | tuple[str, ...]] = {
     "shoal.text": ("shoal.parsing.text", "shoal.net.addresses"),
 }
 
-#: Maps old names to current names, in the modules that `MODULES` maps to a tuple.
+#: Maps the old names of renamed functions and classes to their current names. The old names are
+#: added only to the modules that `MODULES` maps to a tuple.
 NAMES = {
     "Ask": "RequestKind",
     "end_well": "run_and_report",
@@ -74,10 +75,10 @@ class AliasImporter:
         """Let Python create an empty module."""
 
     def exec_module(self, module: ModuleType) -> None:
-        """Make the old module name provide the code that has moved.
+        """Make an import of an old module name return the code from its current location.
 
         If the module was renamed, the renamed module replaces `module` in `sys.modules`. If the
-        module was split, the public names of its successors are copied into `module`.
+        module was split, the public names of the modules that replaced it are copied into `module`.
         """
         target = MODULES.get(module.__name__, ())
         if isinstance(target, str):

@@ -57,7 +57,7 @@ class Client:
 
     @property
     def repeated(self) -> int:
-        """The number of retries so far."""
+        """The number of requests that this client has retried since it started."""
         if not self._is_started:
             return 0
         return self._node._store_client().repeated  # noqa: SLF001 - not public API
@@ -78,7 +78,7 @@ class Client:
     async def query(self, command: Operation, *, at: str | None = None) -> Result:  # noqa: ARG002
         """Execute a linearizable read, with the same exceptions as `execute`.
 
-        The node chooses the server, so `at` is ignored.
+        `at` is ignored, because the client chooses the server automatically.
         """
         await self._start()
         try:
@@ -108,7 +108,11 @@ class Client:
 
 
 async def status(address: Address) -> dict[str, Any] | None:
-    """Return the status of a server of `examples/replicated_kv.py`, or None."""
+    """Return the status of the `examples/replicated_kv.py` server at `address`.
+
+    Return None if the server cannot be reached, or does not return a status within `ATTEMPT`
+    seconds.
+    """
     channel = ClientConnection(encode_hello(Hello("client", "status")), address, lambda: None)
     try:
         async with asyncio.timeout(ATTEMPT):

@@ -17,6 +17,6 @@
 | command | `shoal consul ...` |
 
 `web.server` receives a request, and finds the request's handler in `endpoints`. The handler calls a
-function of `state` through `agent.read` or through `agent.write`. A read runs on one server's
-replica. A write runs on every server when the write's log entry is applied.
+function of `state` through `agent.read` or through `agent.write`. A read function runs on one
+server's replica. A write function runs on every server when the write's log entry is applied.
 """

@@ -12,7 +12,8 @@ T = TypeVar("T")
 SIZE_MAX: Final = 32 << 20
 #: The maximum size of one cached result, in bytes.
 RESULT_MAX: Final = 4 << 20
-#: The bytes that are added to the size of each entry, for its Python objects.
+#: The bytes that are added to the size of each entry, as an estimate of the memory overhead of its
+#: Python objects.
 _OVERHEAD: Final = 2048
 
 
@@ -31,7 +32,7 @@ class VersionedCache(Generic[T]):
         self.size = 0
 
     def get(self, key: Hashable, version: object) -> T | None:
-        """Return the result for a key; None if it is missing or has another version."""
+        """Return the result cached for `key` at `version`, or None if there is no such result."""
         entry = self._entries.get(key)
         if entry is None or entry[0] != version:
             return None

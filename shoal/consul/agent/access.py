@@ -1,6 +1,7 @@
-"""Resolves tokens to permissions.
+"""Resolves ACL tokens to permissions.
 
-A server reads its own replica. A client agent queries a server and caches the result.
+A server looks up the token in its own replica of the state. A client agent queries a server and
+caches the result.
 """
 
 from __future__ import annotations
@@ -17,16 +18,20 @@ from shoal.consul.state import rights
 from shoal.consul.state.access import EVERYTHING, READ, WRITE, Access
 from shoal.consul.web.request import Reading
 
-#: Seconds for which a client caches a token's permissions. Source: Consul's `token_ttl`.
+#: Seconds for which a client agent caches a token's permissions. Source: Consul's `token_ttl`.
 CACHE_TIME: Final = 30.0
 
-#: The maximum number of tokens that a client caches.
+#: The maximum number of ACL tokens whose permissions a client agent caches.
 TOKENS_MAX: Final = 4096
 
 
 @cache
 def of_agent_master(node: str) -> Access:
-    """Return the permissions of the agent master token, which works while no server responds."""
+    """Return the permissions of the agent master token on the agent named `node`.
+
+    The token may write to that agent and read all nodes. The agent resolves the token locally, so
+    the token works even if no server responds.
+    """
     rules = Rule("agent", node, WRITE), Rule("node", "", READ, prefix=True)
     return rights.TokenAccess(
         Authorizer([Policy("master", rules)], allow=False), lists_need_right=False
@@ -34,15 +39,15 @@ def of_agent_master(node: str) -> Access:
 
 
 class AccessCache:
-    """A cache of the permissions of the tokens that one agent has seen.
+    """A cache of the permissions of the ACL tokens that one agent has resolved.
 
     Args:
         link: The client that reads the replicated state.
         down_policy: The policy that applies to requests while no server responds. "allow" permits
             everything, "deny" permits nothing, and any other value keeps using cached permissions
             after they expire.
-        default_policy: The ACL default policy. A server that has no leader yet applies this policy
-            if `down_policy` is neither "allow" nor "deny".
+        default_policy: The ACL default policy. A server that does not know of a Raft leader yet
+            applies this policy if `down_policy` is neither "allow" nor "deny".
     """
 
     def __init__(self, link: StateClient, down_policy: str, default_policy: str = "deny") -> None:
@@ -52,11 +57,13 @@ class AccessCache:
         self._known: dict[str, tuple[float, Access]] = {}
 
     async def of(self, secret: str, *, afresh: bool = False) -> Access:
-        """Return the permissions of a token, given its secret; `afresh` bypasses the cache.
+        """Return the permissions of the ACL token with this `secret`.
+
+        If `afresh` is true, query a server even if the permissions are cached.
 
         Raises:
-            ConsulError: The token is unknown, or no server responds and the down policy provides no
-                fallback.
+            ConsulError: The token is unknown, or no server responds and `down_policy` allows
+                neither the request nor the use of cached permissions, or no permissions are cached.
         """
         here = await self._local(secret)
         if here is not None:

@@ -59,7 +59,7 @@ class Place:
         return known[name]
 
     def order(self, name: str) -> Any:
-        """Return the key for sorting addresses by the attribute `name`."""
+        """Return this address's sort key, for sorting addresses by the attribute `name`."""
         if name == "address":
             return self.address.version, int(self.address)
         return -self.size if name == "size" else self.attribute(name)
@@ -146,7 +146,7 @@ def _run(template: str, every: Places) -> str:
 
 
 def _first(places: Places) -> str:
-    """Return the first address, preferring IPv4."""
+    """Return the first IPv4 address, or else the first IPv6 address; "" if `places` is empty."""
     return next((str(place.address) for place in _sort(places, "type")), "")
 
 
@@ -176,7 +176,7 @@ def _named(places: Places, name: str) -> Places:
 
 
 def _fits(place: Place, kind: str, wanted: str) -> bool:
-    """Return whether an address matches a filter."""
+    """Return whether an address matches the template filter `include KIND WANTED`."""
     if kind == "network":
         return place.address in ip_network(wanted, strict=False)
     if kind == "rfc":  # only RFC 1918 and 6890 are used in practice

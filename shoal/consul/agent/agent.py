@@ -1,12 +1,12 @@
-"""An agent: its node, its state, and the methods that the HTTP and DNS interfaces use.
+"""The `Agent` class, which connects a Consul agent's components and backs its HTTP and DNS APIs.
 
 The whole agent runs on one event loop. By contrast, `shoal.Node` runs its protocols in a background
 thread, because application code may block the event loop. In an agent, only request handlers could
 block the loop, and the handlers read the state directly.
 
-A background thread would cost two thread switches per request. Even with that thread, a long
-request would either stall the protocols or read data that the thread is changing. Long operations
-instead yield to the event loop regularly: see `web.response.in_turns`.
+A background thread would cost two thread switches per request. The thread would not help with a
+long request either: the request would have to pause the thread, or would read data that the thread
+is changing. Long operations instead yield to the event loop regularly: see `web.response.in_turns`.
 """
 
 from __future__ import annotations
@@ -91,23 +91,26 @@ _SCRIPTS: Final = "Scripts are disabled on this agent from remote calls; to enab
 
 
 class Agent:
-    """One agent, used as an async context manager.
+    """A Consul agent (server or client), which runs for the duration of an `async with` block.
 
     Args:
         settings: The configuration.
-        read_again: Rereads the configuration for `reload`. If omitted, `reload` does nothing.
+        read_again: A function that rereads the configuration for `reload`. If the function is
+            omitted, `reload` does nothing.
 
     Attributes:
         settings: The configuration.
         id: The node ID.
-        node: The agent's cluster member, which holds a replica of the state on a server.
+        node: The agent's member of the LAN gossip pool. If the agent is a server, the node also
+            holds a replica of the replicated state.
         link: The client through which the agent reads and writes the replicated state.
         datacenters: The known datacenters.
-        sync: Registers the local services and checks in the catalog.
+        sync: The anti-entropy component, which registers the local services and checks in the
+            catalog.
         local: The local services and checks.
-        checks: Runs the checks.
+        checks: The component that runs the agent's health checks.
         events: The user events of the datacenter.
-        began: The start time, on the monotonic clock.
+        began: The value of `time.monotonic()` when the agent was created.
         telemetry: The agent's counters and timers.
         rng: The source of randomness.
         http_address: The address of the HTTP listener; ("", 0) until `ServingAgent` opens the
@@ -115,13 +118,14 @@ class Agent:
         https_address: The address of the HTTPS listener; ("", 0) if there is no listener.
         dns_address: The address of the DNS listener; ("", 0) if there is no listener.
         wan_port: The port for gossip with other datacenters.
-        tokens: The agent's own tokens: "default", "agent", "agent_master", "replication".
-        replication: Copies the primary datacenter's ACL records. Set only on a server of a
-            secondary datacenter that has ACLs enabled.
+        tokens: The secrets of the agent's own ACL tokens, by token name: "default", "agent",
+            "agent_master", "replication".
+        replication: The component that copies the primary datacenter's ACL records. None unless the
+            agent is a server in a secondary datacenter and ACLs are enabled.
         ready: An event that a server sets as soon as the cluster first has a leader. A client agent
             sets the event at startup.
-        settled: An event that is set once this node is in the catalog. On the leader, the node must
-            also be marked healthy.
+        settled: An event that is set once this node is in the catalog. On the leader, the event is
+            set only after the catalog also marks the node as healthy.
         over: An event that is set when the agent must stop.
     """
 
@@ -240,7 +244,7 @@ class Agent:
         await self._serve()
 
     def _register(self, settings: Settings) -> None:
-        """Register the services and checks saved by earlier runs or defined in files."""
+        """Register the services and checks from the data directory and the configuration files."""
         persisted = None if settings.data_dir is None else PersistedState(settings.data_dir)
         if persisted is not None:
             if settings.acl_token_persistence:
@@ -277,7 +281,7 @@ class Agent:
             tasks.create_task(report_place(self.node, self.link, self.own_token, self.rng))
 
     def _watch(self) -> None:
-        """Start the configured watches, and stop the previous ones."""
+        """Start the configured watches, after cancelling any watches that are already running."""
         if self._watching is not None:
             self._watching.cancel()
         self._watched_by = self.own_token()
@@ -310,7 +314,10 @@ class Agent:
         return task
 
     def _directory(self) -> Path | None:
-        """Return the directory of a server's state; None for a client."""
+        """Return the directory in which a server stores its Raft state; None for a client agent.
+
+        If `data_dir` is not set, create a temporary directory.
+        """
         if not self.settings.server:
             return None
         if self.settings.data_dir is not None:
@@ -330,7 +337,10 @@ class Agent:
         *args: P.args,
         **options: P.kwargs,
     ) -> T:
-        """Run a write function of `state`, and return its result.
+        """Apply `function` to the replicated state as a Raft write, and return its result.
+
+        `function` is a write function from `shoal.consul.state`. The write uses the token and
+        datacenter of `request`.
 
         Raises:
             ConsulError: The function rejected the request.
@@ -352,7 +362,10 @@ class Agent:
         *args: P.args,
         **options: P.kwargs,
     ) -> Reply:
-        """Run a read function of `state` with the request's options, and return its result.
+        """Run `function` on the replicated state, and return a `Reply` with its result.
+
+        `function` is a read function from `shoal.consul.state`. The read uses the token,
+        datacenter, consistency mode and blocking-query parameters of `request`.
 
         Raises:
             ConsulError: The function rejected the request.
@@ -370,9 +383,9 @@ class Agent:
     ) -> Reply:
         """Run a read as `read` does, and return its result as a cached `JsonBody`.
 
-        `render`, if given, converts the result to the value of the response. The request's path,
-        query parameters and token are the cache key, so `render` and `args` must not depend on
-        anything else.
+        `render`, if given, converts the result of `function` to the value that is encoded as the
+        JSON response. The request's path, query parameters and token are the cache key, so `render`
+        and `args` must not depend on anything else.
 
         Raises:
             ConsulError: The function or `render` rejected the request.
@@ -398,10 +411,10 @@ class Agent:
         return reply
 
     async def _is_ready(self) -> None:
-        """Wait for the first leader, because the ACL rules are unknown until then.
+        """Wait until a starting server knows of a leader; the ACL rules are unknown until then.
 
         Raises:
-            ConsulError: No leader is elected before the timeout.
+            ConsulError: No leader is elected within `rpc_hold_timeout` seconds.
         """
         if not self.ready.is_set():
             try:
@@ -413,7 +426,9 @@ class Agent:
     # --- tokens
 
     def set_token(self, name: str, secret: str) -> None:
-        """Change one of the agent's own tokens, and persist it if token persistence is enabled.
+        """Set the agent's ACL token `name` (such as "default" or "agent") to `secret`.
+
+        If token persistence is enabled, also save the token in the data directory.
 
         Raises:
             ConsulError: The token cannot be saved.
@@ -435,10 +450,11 @@ class Agent:
         return self.tokens.get("agent", "") or self.tokens.get("default", "")
 
     def token_of(self, check: LocalCheck) -> str:
-        """Return the secret of the token with which a check reads the state.
+        """Return the secret of the ACL token with which a health check reads the replicated state.
 
-        A check that was registered over HTTP without a token uses the default token. The agent's
-        own token is not used, because that token may have more permissions than the HTTP client.
+        A check that was registered over HTTP without a token uses the default token. Such a check
+        does not use the "agent" token, which may have more permissions than the HTTP client that
+        registered the check.
         """
         own = self.own_token() if check.is_from_file else self.tokens.get("default", "")
         return check.token or own
@@ -488,9 +504,10 @@ class Agent:
         return answer
 
     def bootstrap_reset(self) -> int:
-        """Return the index in the file `acl-bootstrap-reset`; 0 if the file is missing or invalid.
+        """Return the ACL reset index from the file `acl-bootstrap-reset` in the data directory.
 
-        An operator writes this file to allow another ACL bootstrap.
+        An operator writes this file to allow another ACL bootstrap. Return 0 if the file is missing
+        or does not contain an integer.
         """
         if self.settings.data_dir is None:
             return 0
@@ -518,7 +535,7 @@ class Agent:
             raise ConsulError(500, f"{_SCRIPTS} 'enable_script_checks' to true")
 
     async def join(self, address: str) -> None:
-        """Join the cluster of another agent.
+        """Join the LAN gossip pool of the agent at `address`.
 
         Raises:
             ConsulError: The other agent is unreachable.
@@ -536,7 +553,7 @@ class Agent:
                 raise ConsulError(500, reason) from None
 
     def force_leave(self, name: str, *, prune: bool) -> None:
-        """Mark a failed member as left; with `prune`, also remove the member from the list.
+        """Mark a failed member as left; with `prune`, also remove it from the member list.
 
         Raises:
             ConsulError: There is no member with that name.
@@ -546,7 +563,7 @@ class Agent:
         self.node.force_leave(name, prune=prune)
 
     async def leave(self) -> None:
-        """Leave the cluster, and set `over` so that the process exits."""
+        """Leave the cluster, and set the event `self.over`, which makes the process exit."""
         await self.node.leave()
         self.over.set()
 
@@ -579,5 +596,5 @@ class Agent:
                 LOGGER.warning("%s", warning)
 
     def update_ttl(self, check: LocalCheck, status: str, output: str) -> None:
-        """Update a TTL check with a reported status."""
+        """Set the status and output of a TTL check, and restart the check's TTL."""
         self.checks.update_ttl(check, status, output)

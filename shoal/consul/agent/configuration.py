@@ -1,7 +1,7 @@
 """Builds `Settings` from files and the command line, with Consul's names and error messages.
 
-The command line overrides files, and later files override earlier ones. Lists and objects
-are merged.
+The command line overrides files, and later files override earlier ones. Lists and objects from
+several sources are merged instead of replaced.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from shoal.parsing.values import merge, read_flag
 
 _BY_FLAG: Final = {key.flag: key for key in KEYS if key.flag}
 _BY_KEY: Final = {key.key: key for key in KEYS}
-#: The names of objects whose fields are separate settings.
+#: The configuration keys, such as `ports`, whose value is an object with one setting per field.
 _OBJECTS: Final = {
     name[:at]
     for name in (*_BY_KEY, *WITHOUT_EFFECT)
@@ -70,7 +70,7 @@ _SEEDS: Final = ("join", "retry_join", "join_wan", "retry_join_wan")
 
 
 def read_command_line(arguments: Sequence[str]) -> Settings:
-    """Return the settings of a command line and the files that it names.
+    """Build `Settings` from command-line arguments and the configuration files that they name.
 
     Raises:
         ConfigurationError: A flag or a file is invalid.
@@ -145,9 +145,9 @@ def _read_content(path: Path | str, content: Mapping[str, Any]) -> Iterator[tupl
 
 
 def _read_value(written: str, value: Any) -> Iterator[tuple[str, Any]]:
-    """Yield the `Settings` attribute names and values that one configuration key sets.
+    """Yield the `(Settings attribute name, value)` pairs that one configuration key sets.
 
-    The key `written` is case-insensitive.
+    `written` is the configuration key as spelled in the file, and is matched case-insensitively.
     """
     name = written.lower()
     if (key := _BY_KEY.get(name)) is not None:
@@ -257,7 +257,10 @@ def _problems(settings: Settings) -> Iterator[str]:
 
 
 def _with_limits(settings: Settings) -> Settings:
-    """Return the settings with the value and transaction limits capped at `REQUEST_BYTES_MAX`."""
+    """Return `settings` with `kv_max_value_size` and `txn_max_req_len` capped.
+
+    The cap is `REQUEST_BYTES_MAX` bytes. Each limit that was lowered is added to `without_effect`.
+    """
     value, request = settings.kv_max_value_size, settings.txn_max_req_len
     lowered = tuple(
         f"limits.{name} above {REQUEST_BYTES_MAX:,} bytes"
@@ -300,7 +303,7 @@ def _with_addresses(settings: Settings) -> Settings:
 
 
 def _check_key(text: str) -> None:
-    """Reject an invalid gossip encryption key."""
+    """Raise `ConfigurationError` unless `text` is a base64 gossip key of 16, 24 or 32 bytes."""
     try:
         size = len(base64.b64decode(text, validate=True))
     except (binascii.Error, ValueError):

@@ -1,4 +1,4 @@
-"""Reports an agent's network coordinate, so that results can be sorted by distance."""
+"""Reports an agent's network coordinate to the servers, which sort nodes by round-trip time."""
 
 from __future__ import annotations
 

@@ -54,7 +54,7 @@ def import_registrations(directory: Path, local: LocalState, *, allow_scripts: b
 
 
 def _read(shape: Shape, given: dict[str, Any]) -> dict[str, Any]:
-    """Parse the fields of `given` that are not empty and that `shape` defines."""
+    """Parse `given` with the schema `shape`, ignoring empty fields and unknown fields."""
     known = {name: value for name, value in given.items() if value and name in shape.fields}
     return shape(known, shape.name)
 

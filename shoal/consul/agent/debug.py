@@ -1,4 +1,4 @@
-"""`DebugConfig` of `/v1/agent/self`: the configuration under Consul's runtime field names.
+"""Builds `DebugConfig` in `/v1/agent/self`: the agent's settings under Consul's field names.
 
 Source: Consul's `agent/config/runtime.go`, as version 1.7.3 returns it.
 """
@@ -24,7 +24,7 @@ _HIDDEN: Final = "hidden"
 #: The fields of services, checks and watches that may contain secrets.
 _SECRET: Final = frozenset({"token", "header", "body"})
 
-#: Maps Consul's field names to settings.
+#: Maps the field names of `DebugConfig` to the attribute names of `Settings`.
 _NAMES: Final = {
     "ACLDefaultPolicy": "acl_default_policy",
     "ACLDownPolicy": "acl_down_policy",
@@ -138,7 +138,7 @@ def _urls(address: tuple[str, int], *schemes: str) -> list[str]:
 
 
 def _plain(value: Any) -> Any:
-    """Convert a setting to a JSON value, hiding the `_SECRET` fields and passwords in URLs."""
+    """Convert a setting to a JSON value, hiding tokens, headers, bodies and URL passwords."""
     if isinstance(value, Mapping):
         return {
             name: _HIDDEN if content and name.lower() in _SECRET else _plain(content)

@@ -28,8 +28,8 @@ class AgentCertificates:
 
     Args:
         settings: The agent's settings.
-        keys: A function that returns the gossip keys of all the agent's pools. The function returns
-            no keys if gossip is unencrypted.
+        keys: A function that returns the encryption keys of the agent's LAN and WAN gossip pools.
+            The function returns no keys if gossip is unencrypted.
         datacenter: The datacenter of the servers to connect to.
     """
 
@@ -43,7 +43,10 @@ class AgentCertificates:
 
     @property
     def allows_plain(self) -> bool:
-        """Whether unencrypted connections are accepted, which is never true with a gossip key."""
+        """Whether the agent accepts connections without TLS from other agents.
+
+        False if a gossip key, `verify_incoming` or `verify_incoming_rpc` is set.
+        """
         return not self._keys() and not self._verifies_incoming
 
     def accepting(self) -> TlsStream:
@@ -114,7 +117,7 @@ class AgentCertificates:
         return by_key
 
     def _for_outgoing(self, keys: Sequence[bytes]) -> ssl.SSLContext:
-        """Return the context for connections to servers."""
+        """Return the TLS context for outgoing connections to servers."""
         _, context = mutual_contexts()
         if keys:  # replaced below by a certificate from a file, if that is configured
             certify(context, keys[0])
@@ -140,7 +143,7 @@ def agent_certificates(
 
     Args:
         settings: The agent's settings.
-        keys: Returns the gossip keys of all the agent's pools.
+        keys: A function that returns the encryption keys of the agent's LAN and WAN gossip pools.
         datacenter: The datacenter of the servers to connect to; the agent's own by default.
 
     Raises:

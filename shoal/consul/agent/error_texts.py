@@ -8,7 +8,7 @@ from shoal.errors import OWN_ADDRESS
 
 
 class ConfigurationError(Exception):
-    """The configuration is invalid; the message is Consul's."""
+    """The agent's configuration is invalid; the message uses Consul's wording where possible."""
 
 
 def several(*errors: str) -> str:

@@ -37,12 +37,13 @@ _FILTERS: Final = (("NodeFilter", "nf"), ("ServiceFilter", "sf"), ("TagFilter", 
 
 
 class Events:
-    """The events that one agent fires and receives.
+    """Sends an agent's user events, and stores the most recent user events that it received.
 
     Args:
         node: The agent's node.
         local: The agent's services, against which the filters of each event are matched.
-        on_job: Called with the events of `consul exec`; if None, those events are ignored.
+        on_job: A function to call with each user event that announces a `consul exec` job. If None,
+            those events are ignored.
     """
 
     def __init__(
@@ -156,7 +157,9 @@ def decode_event(event: UserEventReceived) -> dict[str, Any] | None:
 
 
 def index_of(events: list[dict[str, Any]]) -> int:
-    """Return the blocking-query index of a list of events, derived from the last event's ID.
+    """Return the `X-Consul-Index` for a list of events: a hash of the last event's ID.
+
+    The result is 1 if the list is empty or the ID is not hexadecimal.
 
     >>> index_of([]), index_of([{"ID": "00000000-0000-0002-0000-000000000001"}])
     (1, 3)

@@ -1,4 +1,4 @@
-"""Reads JSON and HCL configuration files into the same structure.
+"""Parses JSON and HCL configuration files into dictionaries that have the same structure.
 
 A repeated HCL block is parsed as a list of objects. For a setting that takes only one object, the
 objects in the list are merged.
@@ -59,7 +59,7 @@ def read_files(paths: Iterable[Path], format_: str = "") -> Iterator[tuple[Path,
 
 
 def read_file(path: Path, format_: str = "") -> dict[str, Any]:
-    """Return the content of a file.
+    """Parse one HCL or JSON configuration file into a dictionary.
 
     Args:
         path: The file.
@@ -113,7 +113,7 @@ def read_hcl(text: str) -> dict[str, Any]:
 
 
 def _decoded(items: tuple[Item, ...]) -> dict[str, Any]:
-    """Return HCL items keyed by name, with each object wrapped in a one-element list."""
+    """Convert parsed HCL items to a dictionary; each block name maps to a list of its blocks."""
     found: dict[str, Any] = {}
     for item in items:
         value = _plain(item.value)
@@ -128,7 +128,7 @@ def _plain(value: Value) -> Any:
 
 
 def _add(found: dict[str, Any], name: str, value: Any) -> None:
-    """Set `found[name]` to `value`, or concatenate the two values if both are lists."""
+    """Set `found[name]` to `value`; if the old value and `value` are lists, concatenate them."""
     known = found.get(name)
     both_lists = isinstance(known, list) and isinstance(value, list)
     found[name] = known + value if both_lists else value
@@ -137,12 +137,12 @@ def _add(found: dict[str, Any], name: str, value: Any) -> None:
 def _joined(value: Any, path: str) -> Any:
     """Normalise a parsed configuration value.
 
-    A list of objects is merged into one object, unless `path` is in `_LISTS`. A float without a
-    fractional part becomes an integer.
+    A list of objects is merged into one object, unless `path` names a block that may be repeated
+    (see `_LISTS`). A float without a fractional part becomes an integer.
 
     Args:
         value: The value.
-        path: The keys that lead to the value, in lower case.
+        path: The value's dotted configuration key in lower case, such as `service.checks`.
     """
     if isinstance(value, float) and value.is_integer():
         return int(value)

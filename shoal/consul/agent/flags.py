@@ -13,12 +13,13 @@ class FlagError(Exception):
 def parse_flags(
     arguments: Sequence[str], flags: AbstractSet[str], switches: AbstractSet[str]
 ) -> tuple[list[tuple[str, str]], list[str]]:
-    """Return the flags with their values, and the arguments after them.
+    """Return the leading flags as `(name, value)` pairs, and the remaining arguments.
 
     Args:
         arguments: The command line.
         flags: The names of flags that need a value.
-        switches: The names of flags that take no value.
+        switches: The names of boolean flags. A boolean flag has the value "true" unless it is
+            written as `-flag=value`.
 
     Raises:
         FlagError: A flag is unknown, or lacks its value.

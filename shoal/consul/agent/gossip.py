@@ -26,7 +26,7 @@ class CatalogKeeper:
     Args:
         node: The local node.
         link: The client that writes to the replicated state.
-        token: Returns the secret of the token for writes.
+        token: A function that returns the secret of the ACL token for catalog writes.
         datacenter: The local datacenter.
     """
 
@@ -45,7 +45,8 @@ class CatalogKeeper:
     def forget(self) -> None:
         """Make the next call of `look` write every member to the catalog again.
 
-        Another server may have been the leader and changed the catalog in the meantime.
+        The rewrite is needed because another server may have been the leader, and changed the
+        catalog, since this server last wrote to the catalog.
         """
         self._written.clear()
         self._twins.clear()
@@ -102,7 +103,10 @@ class CatalogKeeper:
 
 
 def catalog_entry(peer: Peer, datacenter: str) -> tuple[dict[str, Any], dict[str, Any] | None]:
-    """Return a member's catalog node, and its service record if the member is a server."""
+    """Return the catalog's node record for a gossip member, and its `consul` service record.
+
+    The service record is None unless the member is a server.
+    """
     node = {
         "ID": peer.tags.get("id", ""),
         "Node": peer.name,

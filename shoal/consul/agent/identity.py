@@ -11,11 +11,11 @@ from shoal.serf.files import replace
 
 
 def node_id(directory: Path | None, given: str = "") -> str:
-    """Return the node ID that is saved in a directory, or a new ID if none is saved.
+    """Return the node ID that is saved in `directory`; generate and save an ID if none exists.
 
     Args:
-        directory: The agent's data directory.
-        given: The ID in the configuration, which takes precedence.
+        directory: The agent's data directory. If None, a generated ID is not saved.
+        given: The configured node ID. If not empty, it is returned instead of the saved ID.
 
     Raises:
         ConfigurationError: The given ID, or the saved ID, is not a UUID.

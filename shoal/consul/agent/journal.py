@@ -22,7 +22,8 @@ LEVELS: Final = {
 
 _LOGGER: Final = logging.getLogger("shoal")
 
-#: The maximum number of lines buffered for a slow reader. Further lines are dropped.
+#: The maximum number of log lines buffered for one `consul monitor` client. Further lines are
+#: dropped.
 LINES_MAX: Final = 512
 
 
@@ -50,7 +51,7 @@ def set_level(name: str) -> None:
 
 
 def _listen(level: int) -> None:
-    """Set the logger's level to the minimum of `level` and all subscribers' levels."""
+    """Set the `shoal` logger's level to `level`, or lower if a log reader needs more detail."""
     followers = [handler for handler in _LOGGER.handlers if isinstance(handler, _Follower)]
     for follower in followers:
         follower.without = level
@@ -59,11 +60,11 @@ def _listen(level: int) -> None:
 
 
 class _Follower(logging.Handler):
-    """A log subscriber, which buffers lines for one reader.
+    """A log handler that buffers lines for one reader, such as a `consul monitor` client.
 
     Attributes:
         lines: The log lines that the reader has not read yet.
-        without: The logger's level when there are no subscribers.
+        without: The level to restore on the `shoal` logger when the last reader disconnects.
     """
 
     def __init__(self, level: int) -> None:

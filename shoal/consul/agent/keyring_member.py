@@ -1,4 +1,4 @@
-"""A member that can change the gossip keys of its pool, and persists its own keyring."""
+"""A gossip member that can change its pool's encryption keys, and saves its keyring to a file."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ LOGGER = logging.getLogger("shoal.consul.keyring")
 
 _KEY_SIZES: Final = (16, 24, 32)
 
-#: Consul's error message for a key of the wrong size, by operation. Removing such a key is not an
-#: error.
+#: Consul's error message for a gossip encryption key of the wrong size, by keyring operation.
+#: Removing a key of the wrong size is not an error.
 _WRONG_KEY: Final = {
     KeyChange.INSTALL: "key size must be 16, 24 or 32 bytes",
     KeyChange.USE: "Requested key is not in the keyring",
@@ -31,11 +31,12 @@ _WRONG_KEY: Final = {
 
 
 class KeyringMember(MemberCore):
-    """A pool member whose gossip keys can be changed at runtime.
+    """A member of a LAN or WAN gossip pool whose encryption keys can be changed at runtime.
 
     Args:
         name: The member's name, which must be unique in the pool.
-        keyring: The file in which changed keys are saved. An existing file overrides `key`.
+        keyring: The file in which changed keys are saved. If the file exists, its keys are used
+            instead of the `key` in `options`.
         allowed: The networks whose members may participate in gossip; () allows any address.
         options: Further arguments of `Member`.
     """
@@ -72,7 +73,11 @@ class KeyringMember(MemberCore):
         }
 
     async def gossip_keys(self, change: KeyChange | None, key: bytes) -> KeysAnswered:
-        """Request that all members change a key, or list their keys if `change` is None."""
+        """Request that all members install, use or remove the gossip encryption key `key`.
+
+        If `change` is None, request that the members list their keys instead. Return the members'
+        combined responses.
+        """
         if change is not None and len(key) not in _KEY_SIZES:
             return self._refuse_key(_WRONG_KEY[change])
         if change is None:
@@ -86,7 +91,11 @@ class KeyringMember(MemberCore):
             del self._key_operations[number]
 
     def _refuse_key(self, text: str) -> KeysAnswered:
-        """Return a result in which every live member rejects a key with the error `text`."""
+        """Build a result, without sending a query, in which each live member reports `text`.
+
+        `text` is the error message for an invalid gossip key. If `text` is empty, the result
+        reports success.
+        """
         names = [peer.name for peer in self.known if peer.status is Status.ALIVE]
         count, said = len(names), tuple((name, text) for name in names if text)
         return KeysAnswered(0, "", count, count, len(said), said, (), ())

@@ -21,14 +21,14 @@ from shoal.node.wire.messages import RequestKind
 
 @frozen
 class PoolAnswered:
-    """The responses of the members of one pool.
+    """The responses of one gossip pool's members to a keyring operation.
 
     Attributes:
         datacenter: The pool's datacenter; for the WAN pool, the queried server's
             datacenter.
         is_wide: Whether this is the WAN pool, which contains the servers of all
             datacenters.
-        answered: The responses.
+        answered: The members' combined responses.
     """
 
     datacenter: str
@@ -44,16 +44,16 @@ async def in_pools(
     change: KeyChange | None,
     key: bytes,
 ) -> list[PoolAnswered]:
-    """Request that members change a key, or list their keys if `change` is None.
+    """Run a gossip keyring operation, and return the responses from each gossip pool.
 
     Args:
         home: The name of the local datacenter.
         node: The local node.
-        pool: The WAN pool. If given, the operation also runs in that pool and in the LAN pools of
-            the other datacenters.
-        token: The secret of the token whose permissions the other datacenters check.
-        change: The operation.
-        key: The gossip key.
+        pool: The WAN pool. If None, the operation runs only in the local LAN pool. Otherwise the
+            operation also runs in the WAN pool and in the LAN pools of the other datacenters.
+        token: The secret of the ACL token that authorises the operation in the other datacenters.
+        change: Whether to install, use or remove `key`; None lists the members' keys.
+        key: The gossip encryption key; ignored if `change` is None.
 
     Raises:
         ConsulError: A datacenter does not respond.
@@ -78,9 +78,10 @@ async def in_pools(
 async def by_server(
     requests: StoreClient, token: str, change: KeyChange | None, key: bytes, *, everywhere: bool
 ) -> list[PoolAnswered]:
-    """Request that a server run a key operation in the LAN pool of the server's datacenter.
+    """Request that a server run a gossip keyring operation in its datacenter's LAN pool.
 
-    With `everywhere`, the server runs the operation in all pools.
+    With `everywhere`, the server runs the operation in the WAN pool and in every datacenter's LAN
+    pool.
 
     Raises:
         ConsulError: The server does not respond.
@@ -97,5 +98,5 @@ async def by_server(
 
 
 def encode_answers(answers: list[PoolAnswered]) -> bytes:
-    """Encode responses in the format that `by_server` reads."""
+    """Encode the pools' responses to a keyring operation as msgpack, for `by_server` to decode."""
     return bytes(msgpack.packb([astuple(answer) for answer in answers]))

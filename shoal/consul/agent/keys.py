@@ -18,14 +18,14 @@ from shoal.parsing.values import read_count, read_flag, read_seconds, read_text,
 
 
 def number(value: Any) -> int:
-    """Read an integer; booleans are rejected."""
+    """Parse a configuration value as an integer; raise `TypeError` for a boolean."""
     if isinstance(value, bool):
         raise TypeError(f"expected an integer, got {value!r}")
     return read_count(value)
 
 
 def size(value: Any) -> int:
-    """Read a number of bytes."""
+    """Parse a configuration value as a size in bytes, which must not be negative."""
     read = number(value)
     if read < 0:
         raise ValueError(f"the size must not be negative, got {read}")
@@ -33,12 +33,12 @@ def size(value: Any) -> int:
 
 
 def networks(value: Any) -> tuple[str, ...]:
-    """Read one network such as `10.0.0.0/8`, or a list of them."""
+    """Parse one CIDR network such as `10.0.0.0/8`, or a list of CIDR networks."""
     return tuple(str(ip_network(text, strict=False)) for text in read_texts(value))
 
 
 def pairs(value: Any) -> dict[str, str]:
-    """Read an object with string values, or one `key:value` from the command line."""
+    """Parse an object with string values, or one `key:value` flag value, into a dictionary."""
     if isinstance(value, str):
         name, _, content = value.partition(":")
         return {name: content}
@@ -48,33 +48,37 @@ def pairs(value: Any) -> dict[str, str]:
 
 
 def autopilot(value: Any) -> Any:
-    """Read the autopilot settings."""
+    """Validate the `autopilot` configuration object; return it with lower-case field names."""
     given = fields(value)
     read_autopilot(given)
     return given
 
 
 def tokens(value: Any) -> dict[str, str]:
-    """Read the agent's own tokens, and convert Consul 1.11's token names to the older names."""
+    """Parse the `acl.tokens` configuration object into a dictionary of secrets by token name.
+
+    Consul 1.11's names `initial_management` and `agent_recovery` are converted to the older names
+    `master` and `agent_master`.
+    """
     later = {"initial_management": "master", "agent_recovery": "agent_master"}
     given = {name.lower(): token for name, token in pairs(value).items()}
     return {later.get(name, name): token for name, token in given.items()}
 
 
 def fields(value: Any) -> Any:
-    """Read an object and convert its field names to lower case; the values are validated later."""
+    """Return a configuration object with lower-case field names, without validating its values."""
     if not isinstance(value, Mapping):
         raise TypeError(f"expected an object, got {type(value).__name__}")
     return {name.lower(): content for name, content in value.items()}
 
 
 def small(value: Any) -> str:
-    """Read a string, and convert it to lower case."""
+    """Parse a configuration value as a string, and convert it to lower case."""
     return read_text(value).lower()
 
 
 def one_of(*words: str) -> Callable[[Any], str]:
-    """Return a function that reads a string and accepts only the given choices."""
+    """Return a parser for a setting whose value must be one of `words`, ignoring case."""
 
     def read(value: Any) -> str:
         word = small(value)
@@ -86,12 +90,12 @@ def one_of(*words: str) -> Callable[[Any], str]:
 
 
 def ciphers(value: Any) -> tuple[str, ...]:
-    """Read comma-separated cipher suites."""
+    """Parse a comma-separated list of TLS cipher suite names."""
     return tuple(filter(None, (name.strip() for name in read_text(value).split(","))))
 
 
 def positive(value: Any) -> int:
-    """Read an integer that is at least 1."""
+    """Parse a configuration value as an integer that is at least 1."""
     read = number(value)
     if read < 1:
         raise ValueError(f"the value must be at least 1, got {read}")
@@ -99,12 +103,12 @@ def positive(value: Any) -> int:
 
 
 def path(value: Any) -> Path:
-    """Read a path."""
+    """Parse a configuration value as a file system path."""
     return Path(read_text(value))
 
 
 def own_token(name: str) -> Callable[[Any], dict[str, str]]:
-    """Return a function that reads a setting as the secret of the agent's token `name`.
+    """Return a parser for a setting whose value is the secret of the agent's ACL token `name`.
 
     Such settings, for example `acl_token`, predate Consul 1.4.
     """
@@ -112,7 +116,7 @@ def own_token(name: str) -> Callable[[Any], dict[str, str]]:
 
 
 def tagged(name: str) -> Callable[[Any], dict[str, str]]:
-    """Return a function that reads a setting as the node's tagged address `name`."""
+    """Return a parser for a setting whose value is the node's tagged address `name`."""
 
     def address(value: Any) -> dict[str, str]:
         return {name: read_text(value)}
@@ -121,7 +125,7 @@ def tagged(name: str) -> Callable[[Any], dict[str, str]]:
 
 
 def is_true(value: Any) -> bool:
-    """Read a boolean leniently, for backward compatibility.
+    """Parse a boolean without rejecting invalid values, for backward compatibility.
 
     "true", "t" and "1" are true, ignoring case. Every other value is false.
     """
@@ -129,12 +133,12 @@ def is_true(value: Any) -> bool:
 
 
 def is_given(value: Any) -> bool:
-    """Read a string as a boolean: empty is false, anything else is true."""
+    """Return whether a string setting is non-empty, for settings that only enable a feature."""
     return bool(read_text(value))
 
 
-#: Maps the name of a reader function to the value type that the help shows. A function that is not
-#: listed is shown by its name.
+#: Maps the name of a setting's parser function, without the prefix `read_`, to the value type that
+#: the command-line help shows. For a parser that is not listed, the help shows the parser's name.
 _TAKES: Final = {
     "flag": "",
     "is_given": "path",
@@ -149,11 +153,12 @@ _TAKES: Final = {
 
 @frozen
 class Key:
-    """One setting.
+    """The definition of one agent setting: its configuration key, its flag and its parser.
 
     Attributes:
-        key: The setting's name in a file; dots separate nested objects.
-        name: The attribute of `Settings`.
+        key: The setting's name in a configuration file. Dots separate the names of nested objects,
+            as in `ports.http`.
+        name: The name of the `Settings` attribute that receives the parsed value.
         read: Parses the setting's value from a file or from the command line.
         flag: The setting's command-line flag, if there is one.
     """

@@ -1,4 +1,4 @@
-"""The leader's background duties.
+"""The background tasks that a Consul server runs while it is the Raft leader.
 
 Source: Consul agent/consul/leader.go.
 """
@@ -27,9 +27,9 @@ from shoal.errors import ShoalError
 
 LOGGER = logging.getLogger("shoal.consul.leader")
 
-#: Intervals in seconds. `LOOK_FIRST` separates the checks for changes until the cluster has its
-#: first leader, and `LOOK` separates the later checks. `REPEAT` separates the rewrites of all
-#: members in the catalog.
+#: Intervals in seconds. A server polls for leadership and membership changes every `LOOK_FIRST`
+#: seconds until the cluster has its first leader, and about every `LOOK` seconds afterwards. Every
+#: `REPEAT` seconds, the leader rewrites all members to the catalog and deletes obsolete data.
 LOOK_FIRST: Final = 0.01
 LOOK: Final = 0.2
 REPEAT: Final = 60.0
@@ -40,7 +40,7 @@ _HERE: Final = Reading(consistency="stale")
 
 
 class Leadership:
-    """The duties of one server while it is the leader.
+    """Runs a server's leader tasks, such as storing the ACL settings and reconciling the catalog.
 
     Args:
         settings: The agent's settings.
@@ -48,8 +48,9 @@ class Leadership:
         link: The client that reads and writes the replicated state.
 
     Attributes:
-        established: Set once the state has ACL settings. `AclGate` decides whether those settings
-            are strict enough for this server.
+        established: An event that is set once a leader has written its ACL settings to the
+            replicated state. The stored settings may still be less strict than this server's
+            configuration, which `AclGate` checks separately.
     """
 
     def __init__(self, settings: Settings, node: ConsulNode, link: StateClient) -> None:
@@ -68,7 +69,11 @@ class Leadership:
         return "" if replica is None else replica.secret
 
     async def run(self) -> None:
-        """Perform the duties whenever this server is the leader, until cancelled."""
+        """Run the leader's tasks whenever this server is the leader, until cancelled.
+
+        The leader writes its settings to the replicated state, reconciles the catalog with gossip,
+        and removes the servers whose removal an operator requested.
+        """
         loop = asyncio.get_running_loop()
         is_established, repeat_at, store = False, 0.0, None
         while True:
@@ -103,7 +108,7 @@ class Leadership:
                         await change.wait()
 
     async def _open_gate(self) -> None:
-        """Record in the `AclGate` whether this server has caught up with the log.
+        """Set `AclGate.has_caught_up` once this server has applied all committed log entries.
 
         Log a warning if the server has caught up, but the stored ACL settings are less strict than
         the server's configuration.
@@ -140,7 +145,10 @@ class Leadership:
                 await self._link.write(self.secret(), autopilot.removed, raft_id)
 
     async def tidy(self) -> None:
-        """Delete obsolete data periodically, until cancelled."""
+        """Periodically delete expired ACL tokens and abandoned snapshot uploads, until cancelled.
+
+        Only the leader deletes data.
+        """
         while True:
             await asyncio.sleep(REPEAT)
             if self._node.leads:
@@ -150,7 +158,7 @@ class Leadership:
                     LOGGER.warning("%s: %s", self._settings.node_name, error.text)
 
     async def _clean_up(self) -> None:
-        """Delete expired tokens, and the parts of snapshots whose restore was abandoned."""
+        """Delete expired ACL tokens, and the uploaded parts of abandoned snapshot restores."""
         secret = self.secret()
         for accessor in (await self._link.read(secret, _HERE, tokens.expired)).value:
             await self._link.write(secret, tokens.delete, accessor)
@@ -161,7 +169,7 @@ class Leadership:
         self._staged = staged
 
     async def _establish(self) -> None:
-        """Write the configured ACL and autopilot settings and the value size limit to the state."""
+        """Replicate this server's ACL settings, autopilot settings and KV value size limit."""
         settings, replica = self._settings, self._node.replica_here
         assert replica is not None, "the leader must be a server, but this agent has no replica"
         covers_records = replica.covers_records or self._all_cover_records()

@@ -15,13 +15,14 @@ from attrs import define, field
 from shoal.consul.errors import ConsulError
 from shoal.consul.rules.definitions import Definition, kind_of
 
-#: The IDs of the checks that maintenance mode adds to a service and to the node.
+#: The ID prefix of the check that maintenance mode adds to a service, and the ID of the check that
+#: maintenance mode adds to the node.
 SERVICE_MAINTENANCE: Final = "_service_maintenance:"
 NODE_MAINTENANCE: Final = "_node_maintenance"
 
 CRITICAL: Final = "critical"
 
-#: The key of a record: ("Service", id) or ("Check", id).
+#: Identifies a local service or check: ("Service", id) or ("Check", id).
 Key: TypeAlias = tuple[str, str]
 
 
@@ -30,7 +31,7 @@ class LocalService:
     """A service that is registered at this agent.
 
     Attributes:
-        record: The record for the catalog.
+        record: The record that the agent writes to the catalog.
         token: The secret of the token that registers the service in the catalog; "" for the agent's
             own token.
         is_from_file: Whether a configuration file defines the service.
@@ -46,7 +47,7 @@ class LocalCheck:
     """A check that is registered at this agent.
 
     Attributes:
-        record: The record for the catalog.
+        record: The record that the agent writes to the catalog.
         definition: How to run the check; empty for a maintenance check.
         token: The secret of the token that registers the check in the catalog; "" for the agent's
             own token.
@@ -65,7 +66,7 @@ class LocalCheck:
 
 
 def check_ids(service_id: str, checks: Sequence[Definition]) -> list[str]:
-    """Return the IDs for the checks of a service.
+    """Return the ID of each of a service's checks, generating an ID if `CheckID` is not set.
 
     >>> check_ids("web", [{}]), check_ids("web", [{"CheckID": "own"}, {}])
     (['service:web'], ['own', 'service:web:2'])
@@ -78,7 +79,7 @@ def check_ids(service_id: str, checks: Sequence[Definition]) -> list[str]:
 
 
 class Runners(Protocol):
-    """Runs checks."""
+    """The interface through which `LocalState` starts and stops health checks."""
 
     def start(self, check: LocalCheck) -> None:
         """Start a check, replacing any running check with the same ID."""
@@ -88,10 +89,10 @@ class Runners(Protocol):
 
 
 class PersistedState(Protocol):
-    """Persists HTTP registrations and the results of TTL checks across restarts."""
+    """Saves services and checks registered over HTTP, and TTL check results, across restarts."""
 
     def save(self, service: LocalService | None, checks: Sequence[LocalCheck]) -> None:
-        """Save a registration.
+        """Save a service and its checks to disk, or only the checks if `service` is None.
 
         Raises:
             ConsulError: The disk write failed; nothing has changed.
@@ -112,14 +113,15 @@ class LocalState:
 
     Args:
         node: The name of the agent's node.
-        on_change: Called after each change that must reach the catalog.
+        on_change: A function to call after each change that must be written to the catalog.
 
     Attributes:
         node: The name of the agent's node.
         services: The services by ID.
         checks: The checks by ID.
         runners: The object that runs the checks; None if the checks are not run.
-        persisted: The object that saves HTTP registrations to disk; None if nothing is saved.
+        persisted: The object that saves the services and checks registered over HTTP to disk; None
+            if nothing is saved.
         keeps_output: Whether the output of checks is stored; if false, the output is replaced by
             "".
         changed: A dictionary whose keys identify the services and checks that were changed or
@@ -217,7 +219,7 @@ class LocalState:
         self._register(LocalCheck(record, definition, token, is_from_file))
 
     def resume(self, check: LocalCheck) -> None:
-        """Register a check that was loaded from disk, keeping the result in the check's record."""
+        """Register a check that was loaded from disk, without resetting its status and output."""
         self._add(check)
         self._on_change()
 
@@ -263,7 +265,11 @@ class LocalState:
     def _make(
         self, check_id: str, name: str, definition: Definition, service: LocalService | None
     ) -> Definition:
-        """Build the record of a check; a check that is already registered keeps its last result."""
+        """Build a check's catalog record.
+
+        If a check with this ID is already registered, the record keeps that check's status and
+        output.
+        """
         known = self.checks.get(check_id)
         return {
             "Node": self.node,

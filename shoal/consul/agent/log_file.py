@@ -38,7 +38,7 @@ class LogFile(BaseRotatingHandler):
         self._prune()
 
     def shouldRollover(self, _: logging.LogRecord) -> bool:  # noqa: N802 - `logging` calls this
-        """Return whether the next line belongs in a new file."""
+        """Return whether the log file is too large or too old, or the last rotation failed."""
         size, duration = self._settings.log_rotate_bytes, self._settings.log_rotate_duration
         if self.stream is None:  # the last rotation failed
             return True
@@ -57,7 +57,10 @@ class LogFile(BaseRotatingHandler):
         return str(self._path.with_stem(f"{self._path.stem}-{time.time_ns()}"))
 
     def _prune(self) -> None:
-        """Delete the old log files beyond `log_rotate_max_files`, and no other files."""
+        """Delete this agent's rotated log files, except for the newest `log_rotate_max_files`.
+
+        A setting of 0 keeps all rotated files, and a negative setting keeps none.
+        """
         keep = self._settings.log_rotate_max_files
         if keep == 0:
             return

@@ -70,7 +70,10 @@ async def as_json(agent: Agent) -> dict[str, Any]:
 
 
 def _summed_up(values: list[float]) -> dict[str, float]:
-    """Return summary statistics of sorted values."""
+    """Return the count, rate, sum, minimum, maximum, mean and standard deviation of `values`.
+
+    `values` must be sorted in ascending order.
+    """
     total = sum(values)
     return {
         "Count": len(values),
@@ -125,7 +128,7 @@ def _has_argument(route: str) -> bool:
 
 
 async def _figures(agent: Agent) -> list[Family]:
-    """Return all gauges and counters, except the process metrics."""
+    """Return all of the agent's gauges and counters, except the `process_*` metrics."""
     figures = [*_gossip(agent), *_runtime(agent)]
     if agent.node.replica_here is not None:
         figures += [*_raft(agent), *_state(agent), *await _autopilot(agent)]
@@ -187,7 +190,7 @@ def _raft(agent: Agent) -> Iterator[Family]:
 
 
 def _state(agent: Agent) -> Iterator[Family]:
-    """Yield gauges for the number of nodes, service instances and keys in the datacenter."""
+    """Yield gauges for the number of nodes, service instances and KV entries in the datacenter."""
     replica = agent.node.replica_here
     assert replica is not None
     store, here = replica.store, agent.settings.datacenter

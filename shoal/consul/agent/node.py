@@ -1,4 +1,4 @@
-"""An agent's node; on a server, it holds a replica of Consul's state."""
+"""The cluster member of a Consul agent, which on a server also holds a replica of the state."""
 
 from __future__ import annotations
 
@@ -35,7 +35,8 @@ from shoal.node.wire.responses import Answer
 #: The version of Consul that agents announce.
 VERSION: Final = "1.10.0"
 
-#: The tag of servers that check permissions for each record; see the `leading` module.
+#: The gossip tag with which a server announces that it supports checking ACL permissions per
+#: record. The leader enables the check once all servers have this tag.
 COVERS_RECORDS: Final = "ft_cr"
 
 #: The gossip tags that Shoal uses and HashiCorp Consul does not.
@@ -43,12 +44,13 @@ _OUR_TAGS: Final = frozenset({TAG, COVERS_RECORDS, ENCRYPTS})
 
 
 class ConsulNode(KeyringMember, NodeCore):
-    """A cluster member, with a replica of the state if it is a server.
+    """An agent's member of the LAN gossip pool; on a server, also a Raft replica of the state.
 
     Attributes:
-        relay: On a server, handles clients' requests for other datacenters.
-        broken: Set when the node stops unexpectedly, after a disk failure or a name
-            conflict.
+        relay: The function with which a server handles the requests that other agents send for
+            relaying, such as requests for other datacenters. None on a client agent.
+        broken: An event that is set when the node stops unexpectedly, after a disk failure or a
+            name conflict.
     """
 
     replica = ConsulReplica
@@ -103,18 +105,18 @@ class ConsulNode(KeyringMember, NodeCore):
 
     @property
     def requests(self) -> StoreClient:
-        """The object that sends requests to the servers."""
+        """The store client that sends this agent's requests to the datacenter's servers."""
         return self._store_client()
 
     @property
     def replica_here(self) -> ConsulReplica | None:
-        """The local replica of the state; None on a client."""
+        """This server's replica of the replicated state; None on a client agent."""
         store = self.machine.store
         return None if store is None else cast("ConsulReplica", store.replica)
 
     @property
     def timings(self) -> Timings | None:
-        """The latencies of this server's disk and writes; None on a client."""
+        """The distributions of this server's disk sync and commit times; None on a client agent."""
         return None if self._service is None else self._service.timings
 
     @property
@@ -124,7 +126,7 @@ class ConsulNode(KeyringMember, NodeCore):
         return store is not None and store.raft.role is Role.LEADER
 
     def lease_index(self) -> int | None:
-        """Return the commit index if this server may serve a lease read, and None otherwise.
+        """Return the commit index if the leader lease allows a local read, or else None.
 
         The server must be the leader, hold a valid lease, and have applied all committed entries. A
         server that is alone in its cluster needs no lease.
@@ -144,7 +146,8 @@ class ConsulNode(KeyringMember, NodeCore):
     def remove_server(self, raft_id: str) -> bool:
         """Propose the removal of a server from the Raft configuration; call only on the leader.
 
-        Return True if the server is already absent. Otherwise the caller must call again later.
+        Return True if the server is not in the Raft configuration. Otherwise return False; the
+        proposal may fail, so call this method again until it returns True.
         """
         store = self.machine.store
         assert store is not None
@@ -156,7 +159,7 @@ class ConsulNode(KeyringMember, NodeCore):
         return False
 
     def force_leave(self, name: str, *, prune: bool) -> None:
-        """Mark a failed member as left; with `prune`, also remove the member from the list."""
+        """Mark a failed member as left; with `prune`, also remove it from the member list."""
         self._call(self.machine.force_leave, name, prune=prune)
 
     def contact(self) -> tuple[int, bool]:
@@ -167,7 +170,7 @@ class ConsulNode(KeyringMember, NodeCore):
         return 0 if self.leads else max(0, int(silence * 1000)), store.raft.leader is not None
 
     def consensus_now(self) -> Record:
-        """Return this server's Raft status."""
+        """Return this server's view of the Raft leader, voters, learners, term and commit index."""
         store = self.machine.store
         assert store is not None
         configuration = store.raft.configuration

@@ -23,7 +23,7 @@ ENCRYPTS: Final = "shoal_tls"
 
 _PORT_MAX: Final = 65_535
 
-#: The number of bytes that a log entry may have in addition to its value or transaction.
+#: The bytes that a Raft log entry may use for overhead, beyond the largest KV value or transaction.
 _ENTRY_ROOM: Final = 1 << 16
 
 
@@ -66,7 +66,7 @@ def seed(address: str, host: str, port: int, default: int) -> str:
 
 
 def lan_seed(settings: Settings, address: str) -> str:
-    """Return the address of an agent of the local datacenter to join.
+    """Return `address` as the `HOST:PORT` of a LAN agent to join, adding a port if it has none.
 
     Raises:
         ValueError: `address` has no host, or an invalid port.
@@ -75,10 +75,11 @@ def lan_seed(settings: Settings, address: str) -> str:
 
 
 def gossip_host(settings: Settings) -> str:
-    """Return the address to bind for gossip, which the server port also uses.
+    """Return the host address on which both the LAN gossip port and the server RPC port listen.
 
     Raises:
-        ConfigurationError: The settings specify a separate address for gossip.
+        ConfigurationError: `serf_lan_addr` is set and differs from `bind_addr`, which is not
+            supported.
     """
     if settings.serf_lan_addr not in {"", settings.bind_addr}:
         reason = "a separate gossip address is not supported: set 'bind_addr' instead"
@@ -87,7 +88,7 @@ def gossip_host(settings: Settings) -> str:
 
 
 def read_port(text: str) -> int:
-    """Return the port in a member's tag, or 0 if the tag is not a valid port.
+    """Parse the value of a gossip tag as a port number; return 0 if it is not a valid port.
 
     >>> read_port("8300"), read_port("-1"), read_port("70000"), read_port("")
     (8300, 0, 0, 0)
@@ -121,7 +122,10 @@ def gossip_tags(settings: Settings, id_: str) -> dict[str, str]:
 
 
 def keyring_file(settings: Settings, pool: str) -> Path | None:
-    """Return the keyring file of the "local" or "remote" pool; None if keys are not saved."""
+    """Return the path of a gossip pool's keyring file; None if keyrings are not saved.
+
+    `pool` is "local" for the LAN pool, or "remote" for the WAN pool.
+    """
     if settings.data_dir is None or settings.disable_keyring_file:
         return None
     return settings.data_dir / "serf" / f"{pool}.keyring"
@@ -147,7 +151,7 @@ def consensus(settings: Settings) -> raft.Config:
 
 
 def acl_gate(settings: Settings) -> AclGate:
-    """Return the `AclGate` for a server's ACL settings."""
+    """Return an `AclGate`, which compares the configured ACL settings with the stored settings."""
     denies = settings.acl_default_policy == "deny"
     return AclGate(settings.acl_enabled, denies, settings.acl_key_list_policy)
 

@@ -1,4 +1,4 @@
-"""Persists HTTP registrations as files in the agent's data directory.
+"""Saves the services and checks registered over HTTP as files in the agent's data directory.
 
 Each service and check has its own file, so the cost of a write does not depend on the number of
 registrations. The status of a TTL check is saved with its expiry time, even if a configuration file
@@ -29,10 +29,10 @@ _SCRIPTS: Final = "the check was registered over HTTP, and 'enable_script_checks
 
 
 class PersistedState:
-    """The files of one agent.
+    """The files in which an agent saves its services, checks and ACL tokens across restarts.
 
     Args:
-        directory: The directory of the files; created with the first file.
+        directory: The agent's data directory, which is created when the first file is saved.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -43,7 +43,7 @@ class PersistedState:
     # --- calls of `LocalState`
 
     def save(self, service: LocalService | None, checks: Sequence[LocalCheck]) -> None:
-        """Save a registration atomically.
+        """Save a service (unless `service` is None) and checks; if any write fails, save nothing.
 
         Raises:
             ConsulError: The disk write failed; nothing has changed.
@@ -60,8 +60,8 @@ class PersistedState:
     def save_result(self, check: LocalCheck) -> None:
         """Save the result of a TTL check.
 
-        A disk error is only logged, and the result takes effect anyway. The previously saved result
-        then stays on disk, and is valid only until its TTL expires.
+        A disk error is only logged, and the result takes effect anyway. After a disk error, the
+        previously saved result stays on disk, and is valid only until its TTL expires.
         """
         try:
             _write({_file(self._checks, check.id): _content(check)})
@@ -77,7 +77,7 @@ class PersistedState:
         _file(self._checks, check_id).unlink(missing_ok=True)
 
     def save_token(self, name: str, secret: str) -> None:
-        """Save one of the agent's own tokens.
+        """Save the secret of the agent's ACL token `name`, such as "default" or "agent".
 
         Raises:
             ConsulError: The disk write failed.
@@ -90,7 +90,7 @@ class PersistedState:
     # --- at the next start
 
     def tokens(self) -> dict[str, str]:
-        """Return the saved tokens of the agent."""
+        """Return the saved secrets of the agent's ACL tokens, by token name."""
         return {
             content["Name"]: content["Secret"] for content in _read(self._tokens, "Name", "Secret")
         }
@@ -147,8 +147,8 @@ def _file(folder: Path, id_: str) -> Path:
 def _write(contents: Mapping[Path, dict[str, Any]]) -> None:
     """Replace the contents of several files; if writing any file fails, replace none.
 
-    The files are not synced to disk. A power failure may lose the last changes, but
-    applications register again anyway.
+    The files are not synced to disk. A power failure may lose the last changes, which is acceptable
+    because applications register their services again when they restart.
     """
     written = {file.with_suffix(".new"): file for file in contents}
     try:

@@ -32,10 +32,10 @@ _BACKOFF: Final = 1.0
 
 
 class SharedCall:
-    """Shares one call among all callers in the same event-loop iteration.
+    """Calls an async function once on behalf of all callers in the same event-loop iteration.
 
-    The call starts after the last of these callers has joined, so its result is recent enough for
-    each of them.
+    The call starts only after all of those callers have called `join`, so no caller waits on a call
+    that started before its own request.
 
     Args:
         call: The function to call.
@@ -87,14 +87,14 @@ class LeaseReads:
         self._declined_at = -inf
 
     def is_held(self) -> bool:
-        """Return whether this server is the leader and may read its replica immediately."""
+        """Return whether this server holds the leader lease, and may read its replica now."""
         return self._node.lease_index() is not None
 
     async def is_up_to_date(self) -> bool:
         """Return whether the local replica has every write acknowledged before this call.
 
-        A follower requests the leader's commit index. False means that the lease cannot prove that
-        the replica is up to date.
+        A follower requests the leader's commit index, and compares it with the local applied index.
+        False means only that the leader's lease could not confirm that the replica is up to date.
         """
         store = self._node.machine.store
         assert store is not None
@@ -131,7 +131,8 @@ class LeaseReads:
     def _payload(self, response: bytes) -> bytes | None:
         """Return the encoded result in a server's response to a lease read.
 
-        Return None if the server holds no lease, or runs Shoal 0.2.
+        Return None, and suspend lease reads for `_BACKOFF` seconds, if the server holds no lease or
+        runs Shoal 0.2, which does not support lease reads.
         """
         if response.startswith(LEASED):
             return response[len(LEASED) :]

@@ -1,4 +1,4 @@
-"""The services and checks of configuration files, registered at startup and at each reload."""
+"""Applies reloadable settings, and registers the services and checks in configuration files."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _SCRIPTS: Final = "Scripts are disabled on this agent; to enable, configure"
 
 
 def renewed(settings: Settings, read: Settings) -> Settings:
-    """Return `settings` with the values of the `RELOADED` settings taken from `read`."""
+    """Return a copy of `settings` whose reloadable settings have the new values from `read`."""
     return attrs.evolve(settings, **{name: getattr(read, name) for name in RELOADED})
 
 
@@ -63,11 +63,12 @@ def restart_warning(running: Settings, read: Settings) -> str:
 def changed_tokens(
     before: Settings, settings: Settings, present: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return the agent's own tokens that changed in the configuration files, by name.
+    """Return the agent's ACL tokens whose secrets differ between `before` and `settings`.
 
-    A token that is unchanged in the files is omitted, so that a reload does not overwrite a secret
-    that was set over HTTP. A token that was removed from the files is returned as "", unless an
-    HTTP request has replaced the token.
+    The result maps token names to new secrets, and `present` contains the secrets in use. A token
+    that is unchanged in the configuration files is omitted, so that a reload does not overwrite a
+    secret that was set over HTTP. A token that was removed from the files is returned as "", unless
+    an HTTP request has replaced the token.
     """
     known, read = before.acl_tokens, settings.acl_tokens
     changed = {name: token for name, token in read.items() if known.get(name) != token}

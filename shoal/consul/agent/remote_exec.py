@@ -1,7 +1,8 @@
 """Runs the jobs of `consul exec`, if remote execution is enabled.
 
-A user event names a session and a key prefix. The job is read from a key under that prefix, and the
-job's output is written to further keys under the prefix.
+`consul exec` announces a job with a user event that names a Consul session and a KV prefix. The
+agent reads the job from a KV key under that prefix, and writes the job's output to other keys under
+the same prefix.
 
 Source: Consul agent/remote_exec.go.
 """
@@ -26,8 +27,8 @@ from shoal.consul.web.request import Reading
 
 LOGGER = logging.getLogger("shoal.consul.exec")
 
-#: The maximum size of the output in one key, in bytes, and the delay in seconds after which a
-#: smaller chunk is written.
+#: The maximum number of bytes of job output in one KV key, and the delay in seconds after which a
+#: smaller chunk of output is written.
 _CHUNK: Final = 4096
 _FLUSH: Final = 0.5
 #: The exit code of a command that can't be run.
@@ -38,12 +39,12 @@ _JOBS_MAX: Final = 16
 
 
 class RemoteExec:
-    """Runs jobs for one agent.
+    """Runs `consul exec` jobs on one agent.
 
     Args:
         node: The name of the agent's node.
         link: The client that reads and writes the replicated state.
-        token: Returns the agent's own token.
+        token: A function that returns the secret of the agent's own ACL token.
     """
 
     def __init__(self, node: str, link: StateClient, token: Callable[[], str]) -> None:
@@ -53,7 +54,7 @@ class RemoteExec:
         self._jobs: set[asyncio.Task[None]] = set()
 
     def start_job(self, event: dict[str, Any]) -> None:
-        """Start the job that an event announces."""
+        """Start the `consul exec` job that a user event announces, unless too many are running."""
         try:
             fields = json.loads(event["Payload"] or b"")
             place = f"{fields['Prefix']}/{fields['Session']}/"
@@ -94,14 +95,17 @@ class RemoteExec:
             LOGGER.warning("%s: ignored a malformed `exec` job", self._node)
 
     async def _write(self, place: str, session: str, name: str, value: bytes) -> None:
-        """Write this node's job key `name`, which is deleted when the job's session ends."""
+        """Write `value` to the KV key `{place}{node}/{name}`, locked by the job's `session`.
+
+        The key is deleted when the session ends.
+        """
         key = f"{place}{self._node}/{name}"
         done = await self._link.write(self._token(), keys.put, key, value, 0, None, session, None)
         if not done:
             raise ConsulError(500, f"{key} is locked by another session")
 
     async def _run(self, job: dict[str, Any], place: str, session: str) -> int:
-        """Run a job and write its output; return its exit code."""
+        """Run a job's command, and write its output to the KV store; return its exit code."""
         with tempfile.TemporaryDirectory() as folder:
             command = _command(job, Path(folder, "rexec"))
             try:
@@ -124,7 +128,7 @@ class RemoteExec:
                     await kill(process)
 
     async def _pass_on(self, process: asyncio.subprocess.Process, place: str, session: str) -> None:
-        """Write the process's output to keys, one chunk per key.
+        """Write the process's output to numbered KV keys (`out/00000`, ...), one chunk per key.
 
         A chunk is written when it reaches `_CHUNK` bytes, or after `_FLUSH` seconds.
         """

@@ -1,7 +1,7 @@
 """ACL replication: a secondary datacenter's leader copies the primary's ACL records.
 
-The records are tokens, policies and roles. They contain secrets, so the replication token
-needs permission to write tokens in the primary datacenter.
+The records are tokens, policies and roles. Reading the tokens' secrets requires ACL write
+permission, so the replication token needs that permission in the primary datacenter.
 """
 
 from __future__ import annotations
@@ -25,8 +25,9 @@ from shoal.consul.web.request import Reading
 
 LOGGER = logging.getLogger("shoal.consul.replication")
 
-#: Seconds between two replication attempts, and the maximum number of seconds that an attempt waits
-#: for a change.
+#: `PAUSE` is the delay in seconds before a retry, after replication has failed or while this server
+#: is not the leader. `WAIT` is the timeout in seconds of the blocking query that waits for a
+#: change.
 PAUSE: Final = 1.0
 WAIT: Final = 60.0
 
@@ -39,7 +40,7 @@ _HERE: Final = Reading(consistency="stale")
 
 @define
 class Replication:
-    """ACL replication on one server, while that server is the leader.
+    """Copies the primary datacenter's ACL records while this server is the local leader.
 
     Attributes:
         primary: The primary datacenter.
@@ -48,9 +49,10 @@ class Replication:
         datacenters: Provides the client for the primary datacenter's state.
         tokens: The agent's own tokens. The "replication" token authorises the reads in the primary
             datacenter.
-        index: The last replicated index of the primary datacenter; 0 before the first replication.
-        succeeded: The time of the last successful replication, as a string.
-        failed: The time of the last error, as a string.
+        index: The primary datacenter's index at the last successful replication. 0 before the first
+            replication, after an error, and while this server is not the leader.
+        succeeded: The time of the last successful replication, as an RFC 3339 string.
+        failed: The time of the last replication error, as an RFC 3339 string.
     """
 
     primary: str
@@ -64,7 +66,7 @@ class Replication:
     _complaint: str = ""
 
     async def run(self) -> None:
-        """Replicate each change, until cancelled."""
+        """Replicate ACL changes whenever this server is the leader, until cancelled."""
         while True:
             replica = self.node.replica_here
             if not self.node.leads or replica is None or not replica.covers_records:
@@ -83,7 +85,7 @@ class Replication:
                 await asyncio.sleep(PAUSE)
 
     async def _copy(self, secret: str) -> None:
-        """Wait for a change in the primary datacenter, and apply it locally."""
+        """Wait for an ACL change in the primary datacenter, and apply it in this datacenter."""
         token = self.tokens.get("replication", "")
         if not token:
             raise ConsulError(403, "acl.tokens.replication is not set")

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @frozen
 class Server:
-    """One server.
+    """A Consul server in the Raft configuration of a datacenter.
 
     Attributes:
         id: The node ID.

@@ -39,7 +39,7 @@ from shoal.node.wire.watch_messages import encode_wait
 P = ParamSpec("P")
 T = TypeVar("T")
 
-#: The error if no server responds.
+#: The error message for a request to which no server responds.
 NO_LEADER: Final = "No cluster leader"
 
 #: The maximum jitter of a blocking query, as a fraction of the query's wait time. The jitter keeps
@@ -57,7 +57,7 @@ class Place(Protocol):
 
     @property
     def requests(self) -> StoreClient:
-        """The object that sends requests to the servers."""
+        """The store client that sends requests to the datacenter's servers."""
 
     @property
     def replica_here(self) -> ConsulReplica | None:
@@ -73,10 +73,10 @@ class StateClient:
     Args:
         node: Provides access to the datacenter's servers, and to the local replica if there is one.
         telemetry: Records the number and duration of requests.
-        hold_timeout: Seconds that a request waits for the server's ACL settings to take
-            effect.
-        lease: Serves reads in the default mode; if omitted, these reads are treated as
-            `consistent`.
+        hold_timeout: The maximum time in seconds that a request waits until the replicated state
+            enforces this server's configured ACL settings.
+        lease: Uses the leader's lease to serve reads in the default consistency mode. If `lease` is
+            None, those reads are treated as `consistent` reads.
     """
 
     def __init__(
@@ -101,7 +101,9 @@ class StateClient:
         *args: P.args,
         **options: P.kwargs,
     ) -> T:
-        """Run a write function of `state` through the Raft log, and return its result.
+        """Replicate a call of `function` through the Raft log, and return the function's result.
+
+        `function` is a write function from `shoal.consul.state`.
 
         Raises:
             ConsulError: The function rejected the request, or there is no leader.
@@ -137,7 +139,10 @@ class StateClient:
         *args: P.args,
         **options: P.kwargs,
     ) -> Reply:
-        """Run a read function of `state`; a blocking query first waits for a change.
+        """Run `function`, a read function from `shoal.consul.state`, and return a `Reply`.
+
+        If `reading.index` is not 0, the read is a blocking query. A blocking query waits until the
+        result's index exceeds `reading.index`, or for about `reading.wait` seconds.
 
         Raises:
             ConsulError: The function rejected the request, or there is no leader.
@@ -150,8 +155,8 @@ class StateClient:
     ) -> Reply:
         """Run the read function `name` as `read` does, using a cached result if possible.
 
-        `lookup`, if given, takes a version of the state. It returns the result that is cached for
-        that version, or None on a cache miss.
+        `lookup`, if given, is a function that takes a version of the replicated state. The function
+        returns the result that is cached for that version, or None on a cache miss.
         """
         until, before = inf, 0
         while True:
@@ -189,7 +194,7 @@ class StateClient:
     # --- internals
 
     async def _hold(self, is_admitted: Callable[[], bool]) -> None:
-        """Wait until the server's ACL settings are in effect.
+        """Poll until `is_admitted()` reports that this server's ACL settings are in effect.
 
         Raises:
             ConsulError: The settings are not in effect within the hold timeout.
@@ -243,13 +248,16 @@ class StateClient:
         await self._node.requests.read(b"")
 
     async def _confirm_by_lease(self) -> None:
-        """Wait as `_confirm_by_quorum` does, but without a heartbeat round if possible."""
+        """Wait until the local replica has every write acknowledged before this call.
+
+        Use the leader's lease if possible, which avoids a heartbeat round.
+        """
         assert self._lease is not None
         if not await self._lease.is_up_to_date():
             await self._confirm_by_quorum()
 
     async def _wait(self, found: Found, within: float) -> None:
-        """Wait until the result may have changed, for at most `within` seconds."""
+        """Wait up to `within` seconds for a write that may change the read result `found`."""
         kind, name = found.watch
         command: Any = Get(name) if kind == KEY_WATCH else Count(name)
         data = encode_wait(found.seen, within, encode_command(command))
@@ -266,7 +274,7 @@ def _decode(answer: bytes, mode: str, lookup: Lookup | None) -> Reply:
     response is not decoded again.
 
     Raises:
-        ConsulError: The response is a rejection.
+        ConsulError: The response contains an error from the server.
     """
     version = None
     if lookup is not None:

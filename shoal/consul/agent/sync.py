@@ -19,10 +19,10 @@ from shoal.consul.web.request import Reading
 
 LOGGER = logging.getLogger("shoal.consul.sync")
 
-#: The key of the node's own record.
+#: The key in `Sync._registered` of the agent's node record, as opposed to a service or a check.
 _NODE: Final[Key] = ("Node", "")
 
-#: Fields of a node in the catalog, and in a registration.
+#: Pairs of a node field's name in a catalog record and its name in a registration request.
 _NODE_FIELDS: Final = (
     ("ID", "ID"),
     ("Address", "Address"),
@@ -38,10 +38,10 @@ _CHECK_FIELDS: Final = (
 #: the interval.
 COMPARE: Final = 60.0
 
-#: The maximum time in seconds that a registration waits to reach the catalog. The cluster may have
-#: no leader.
+#: The maximum time in seconds that a registration request waits for the catalog write. The wait is
+#: bounded because the write cannot complete while the cluster has no leader.
 _MOMENT: Final = 0.5
-#: Seconds from a failure to the next attempt.
+#: Seconds between a failed catalog synchronisation and the next attempt.
 RETRY: Final = 1.0
 
 
@@ -52,15 +52,16 @@ class Sync:
         node: The record of the agent's node, with `SkipNodeUpdate` false.
         datacenter: The agent's datacenter.
         link: The client that reads and writes the replicated state.
-        token: Returns the agent's own token.
-        default: Returns the default token for requests, or "" if there is none.
+        token: A function that returns the secret of the agent's own ACL token.
+        default: A function that returns the secret of the ACL token for requests that have no
+            token, or "" if no default token is set.
         patience: The average delay in seconds before a check's new output is written to the
             catalog, if the check's status is unchanged.
         rng: The source of the jitter that keeps agents from synchronising at the same time.
 
     Attributes:
         local: The agent's services and checks.
-        first: Set when the first synchronisation with the catalog is complete.
+        first: An event that is set when the first synchronisation with the catalog is complete.
     """
 
     def __init__(
@@ -97,7 +98,7 @@ class Sync:
         self._compare_at = 0.0
 
     async def run(self) -> None:
-        """Write changes, and compare with the catalog regularly, until cancelled."""
+        """Write local changes to the catalog, and run periodic anti-entropy, until cancelled."""
         loop = asyncio.get_running_loop()
         pause = RETRY
         while True:
@@ -140,7 +141,7 @@ class Sync:
         self._note()
 
     async def catch_up(self) -> None:
-        """Wait briefly for the latest registrations to reach the catalog.
+        """Wait up to `_MOMENT` seconds until all local changes are written to the catalog.
 
         A client that registers a service can then read the service in its next request.
         """
@@ -158,7 +159,7 @@ class Sync:
             self._waiting.discard(future)
 
     async def compare(self) -> None:
-        """Read this node's catalog records, and mark every record for comparison by `update`.
+        """Reread this node's catalog records, so that the next `update` repairs any difference.
 
         Other clients may have changed the records in the catalog.
 
@@ -203,7 +204,7 @@ class Sync:
                 yield ("Check", theirs["CheckID"]), check.record
 
     async def update(self) -> None:
-        """Write all changes to the catalog.
+        """Write the local changes of the node, its services and its checks to the catalog.
 
         If an error interrupts the writes, the next call of `compare` finds the unwritten changes.
 
@@ -354,7 +355,7 @@ class Sync:
 
 
 async def _by_any(tokens: Iterable[str], write: Callable[[str], Awaitable[bool]]) -> None:
-    """Write with the first of the given tokens that has permission.
+    """Call `write` with each ACL token in turn, until a call is not denied with status 403.
 
     Raises:
         ConsulError: No token has permission, or the write failed for another reason.

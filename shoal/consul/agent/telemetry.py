@@ -22,7 +22,8 @@ COUNTERS: Final = {
     "consul.rpc.request": "Write requests from this agent to the servers.",
 }
 
-#: Distributions; times are in milliseconds.
+#: The metrics that are recorded as distributions, and their descriptions. Durations are in
+#: milliseconds unless the description gives another unit.
 TIMES: Final = {
     "consul.acl.ResolveToken": "Milliseconds to resolve an ACL token to its permissions.",
     "consul.acl.login": "Milliseconds per ACL login.",
@@ -88,7 +89,7 @@ class Telemetry(Recorder):
     """The counters and timers of one agent.
 
     Attributes:
-        requests: HTTP response times, by method and endpoint path.
+        requests: HTTP response times in milliseconds, by method and endpoint path.
     """
 
     def __init__(self) -> None:
@@ -98,7 +99,7 @@ class Telemetry(Recorder):
 
     @contextmanager
     def timed(self, name: str) -> Iterator[None]:
-        """Measure the duration of a `with` block."""
+        """Record the duration of a `with` block, in milliseconds, in the metric `name`."""
         began = perf_counter()
         try:
             yield
@@ -122,9 +123,10 @@ class Telemetry(Recorder):
             gc.callbacks.remove(collecting)
 
     def called(self, call: str, began: float, *, reads: bool = False) -> None:
-        """Count a call of a state function, and record its duration if Consul has such a metric.
+        """Count a read or write of the replicated state, and time it if Consul has a timer for it.
 
-        `began` is the `perf_counter` time at which the call started.
+        `call` is the name of the state function, and `began` is the `perf_counter` time at which
+        the call started.
         """
         self.count("consul.client.rpc")
         self.count("consul.rpc.query" if reads else "consul.rpc.request")

@@ -11,7 +11,8 @@ from __future__ import annotations
 
 from typing import Final
 
-#: The configuration keys that have no effect. The key of an object covers all of its fields.
+#: The configuration keys that have no effect. If a key names an object, none of the object's fields
+#: has an effect.
 WITHOUT_EFFECT: Final = frozenset(
     {
         "acl.disabled_ttl",
@@ -124,7 +125,7 @@ WITHOUT_EFFECT: Final = frozenset(
     }
 )
 
-#: The keys that are parsed and shown by `consul debug`, but have no effect.
+#: The configuration keys that are parsed and shown by `consul debug`, but have no effect.
 SHOWN_ONLY: Final = frozenset({"performance.leave_drain_time", "retry_interval", "retry_max"})
 
 #: The flags that have no effect: first the flags that take a value, then the switches.

@@ -29,7 +29,7 @@ LOGGER = logging.getLogger("shoal.consul.watches")
 
 
 def _tags(value: Any, field: str) -> list[str]:
-    """Read one tag, or a list of them."""
+    """Parse a watch's `tag` field, which is one service tag or a list of service tags."""
     return texts([value] if isinstance(value, str) else value, field)
 
 
@@ -112,10 +112,10 @@ def arguments(watch: Mapping[str, Any]) -> list[str]:
 
 
 async def follow(watches: Sequence[Mapping[str, Any]], url: str, token: str) -> None:
-    """Run the commands of watches until cancelled.
+    """Run each watch in a child process, restarting any process that exits, until cancelled.
 
     Args:
-        watches: The watches.
+        watches: The watch definitions from the configuration files.
         url: The URL of the agent.
         token: The token secret for watches that do not specify a token.
     """

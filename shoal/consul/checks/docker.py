@@ -15,7 +15,7 @@ _STATES: Final = {0: PASSING, 1: WARNING}
 
 
 async def run(definition: dict[str, Any]) -> Result:
-    """Run the check's program once."""
+    """Run the check's command once in its Docker container, and return the check's result."""
     host = os.environ.get("DOCKER_HOST") or _SOCKET
     timeout = aiohttp.ClientTimeout(seconds(definition, "Timeout", script.TIMEOUT))
     if host.startswith("unix://"):

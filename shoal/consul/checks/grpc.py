@@ -52,10 +52,10 @@ class _Failed(Exception):
 
 @define
 class _Answer:
-    """The response received so far.
+    """The part of a gRPC health response that has been received so far.
 
     Attributes:
-        body: The message with its prefix.
+        body: The response message, including gRPC's five-byte prefix.
         headers: The headers and trailers.
         is_over: Whether the response is complete.
     """
@@ -66,7 +66,10 @@ class _Answer:
 
 
 async def run(definition: dict[str, Any]) -> Result:
-    """Send one health request; a target `HOST:PORT/SERVICE` checks only that service."""
+    """Run a gRPC check once, and return the check's result.
+
+    The target `HOST:PORT` checks the whole server, and `HOST:PORT/SERVICE` checks one service.
+    """
     place, _, service = definition["GRPC"].partition("/")
     try:
         async with asyncio.timeout(seconds(definition, "Timeout", TIMEOUT)):

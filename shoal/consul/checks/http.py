@@ -40,7 +40,7 @@ _GZIP: Final = 16 + zlib.MAX_WBITS
 
 
 class _Failed(Exception):
-    """There was no response; the message gives the reason."""
+    """An HTTP check received no final response; the exception's message gives the reason."""
 
 
 @frozen
@@ -51,7 +51,7 @@ class _Answer:
 
 
 async def run(definition: dict[str, Any]) -> Result:
-    """Send one request, and follow its redirects."""
+    """Run an HTTP check once, following redirects, and return the check's result."""
     given, method = definition["HTTP"], definition.get("Method") or "GET"
     url = without_password(given)  # others may read the output
     tail = Tail(output_max(definition))

@@ -1,4 +1,4 @@
-"""Runs the checks, and reports their results."""
+"""Runs an agent's health checks, and stores their results in the agent's `LocalState`."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class _Run:
 
     Attributes:
         task: The task that runs the check.
-        reported: Set whenever a TTL check is updated.
+        reported: An event that is set whenever a client reports a status for this TTL check.
         last: The output of the TTL check's last update.
     """
 
@@ -70,14 +70,16 @@ class Checks:
     """Runs an agent's checks.
 
     Args:
-        local: The registered checks, which receive the results.
+        local: The agent's registered services and checks, in which the results are stored.
         link: The client with which alias checks read the health of other nodes.
-        token: Returns the token with which a check reads other nodes.
-        news: Waits for a change in `local`, for at most the given number of seconds.
+        token: A function that returns the ACL token with which an alias check reads the health of
+            another node.
+        news: An async function that waits for a change in `local`, for at most the given number of
+            seconds.
         rng: Chooses the random delay, of up to one interval, before each check's first run.
 
     Attributes:
-        output_max: The maximum size of the stored output, in bytes.
+        output_max: The maximum size of each check's stored output, in bytes.
     """
 
     def __init__(
@@ -121,7 +123,7 @@ class Checks:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def update_ttl(self, check: LocalCheck, status: str, output: str) -> None:
-        """Update a TTL check with a reported status."""
+        """Set the status and output of a TTL check, and restart the check's TTL."""
         if (run := self._runs.get(check.id)) is not None:
             run.last = output
             run.reported.set()
@@ -139,7 +141,7 @@ class Checks:
             await asyncio.sleep(PAUSE)
 
     async def _run_by_kind(self, check: LocalCheck, reported: asyncio.Event) -> None:
-        """Run a check repeatedly, according to its kind."""
+        """Run the loop for the check's type (TTL, alias or periodic), until cancelled."""
         kind = check.record["Type"]
         if kind == "ttl":
             await self._expire(check, reported)
@@ -151,7 +153,7 @@ class Checks:
             self._set(check.id, Result(CRITICAL, f"unsupported check type: {kind}"))
 
     async def _repeat(self, check: LocalCheck, way: _Way) -> None:
-        """Run a check at regular intervals."""
+        """Run a periodic check by calling `way` once per `Interval`, until cancelled."""
         size = output_max(check.definition, self.output_max)
         definition = check.definition | {"OutputMaxSize": size}
         interval = max(INTERVAL_MIN, seconds(definition, "Interval", 0.0))
@@ -203,7 +205,7 @@ class Checks:
         )
 
     async def _follow_elsewhere(self, check: LocalCheck, node: str) -> None:
-        """Copy the status of another node, or of a service on that node."""
+        """Run an alias check that copies the status of `node`, or of a service on `node`."""
         service = check.definition.get("AliasService", "")
         index = 0
         while True:
@@ -238,7 +240,8 @@ class Checks:
     async def reap(self) -> None:
         """Deregister services that have been critical for too long, until cancelled.
 
-        The limit is the `DeregisterCriticalServiceAfter` of the critical check.
+        The time limit is the `DeregisterCriticalServiceAfter` of the critical check, but at least
+        `REAP_MIN` seconds. A check without that setting never causes a deregistration.
         """
         while True:
             await asyncio.sleep(_REAP_INTERVAL)

@@ -39,7 +39,7 @@ async def run(definition: dict[str, Any]) -> Result:
 
 
 async def execute(command: Sequence[str], tail: Tail) -> int:
-    """Run a program and collect its output; return its exit code.
+    """Run a program, collect its standard output and error in `tail`, and return its exit code.
 
     On cancellation, the program and its children are killed.
 
