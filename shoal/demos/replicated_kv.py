@@ -1,4 +1,4 @@
-"""Three store servers that are killed under load, and a linearizability check of the history."""
+"""Kills three key-value servers under load, and checks the history for linearizability."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ LIMIT = 120.0
 
 
 class Server(NodeCore):
-    """A node that reports its state in response to any relay request."""
+    """A store server that responds to any relay request with its Raft status and state digest."""
 
     async def _relay(self, data: bytes) -> Answer:  # noqa: ARG002 - there is only one question
         store = self.machine.store
@@ -133,7 +133,7 @@ class Load:
         recorder: The history of all operations.
         done: The number of operations that received a response.
         unknown: The number of operations that have an unknown outcome.
-        written_at: The time of the last response to a write.
+        written_at: The `time.monotonic()` time of the last response to a write.
         longest_gap: The longest time without a response to a write, in seconds.
     """
 
@@ -192,7 +192,7 @@ class Load:
         await self._node.put(key, value.encode())
 
     async def _swap(self, key: str, old: str, value: str) -> bool:
-        """Set `key` to `value` if its value is `old`; return whether the key was set.
+        """Set `key` to `value` if the key's current value is `old`; return whether it was set.
 
         Compare-and-set is the operation most likely to expose a duplicate execution.
         """
@@ -291,7 +291,10 @@ async def states(node: shoal.Node) -> list[dict[str, Any]]:
 
 
 def judge(recorder: Recorder, directory: Path, say: Callable[[str], None]) -> int:
-    """Check the history for linearizability, and print the verdict."""
+    """Check the recorded history for linearizability, print the verdict, and return 0 or 1.
+
+    The result is 0 only if the history is linearizable.
+    """
     report = check(Registers(), recorder.operations)
     say(f"    linearizability check: {report.verdict.value.upper()}")
     if report.verdict is Verdict.ILLEGAL:

@@ -1,1 +1,1 @@
-"""Three drivers that run a state machine on real sockets, and their shared code."""
+"""Three drivers that run the sans-I/O state machines, and the code that the drivers share."""

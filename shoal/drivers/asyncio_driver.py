@@ -29,8 +29,8 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
     Create the driver with `Driver.start`, pass inputs with `call`, and finish with `close`.
 
     Attributes:
-        machine: The state machine, for queries. Inputs go through `call`, which also handles the
-            outputs.
+        machine: The state machine, for read-only access. Pass inputs through `call`, which also
+            handles the outputs.
         address: The address that UDP and TCP are bound to.
     """
 
@@ -84,7 +84,10 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         return driver
 
     def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
-        """Call a method of the state machine with the current time, then handle all outputs."""
+        """Call `method(*args, now, **options)`, handle all outputs, and return the result.
+
+        `method` is an input method of the state machine, and `now` is the event loop's time.
+        """
         result = method(*args, self._loop.time(), **options)
         self.pump()
         return result
@@ -121,7 +124,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self.call(self.machine.receive_datagram, data, addr[:2])  # IPv6 gives 4-tuples
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's API
-        """Record that the socket has finished closing (asyncio calls this)."""
+        """Record that the UDP socket has finished closing (asyncio calls this)."""
         self._freed.set()
 
     def pause_writing(self) -> None:
@@ -129,16 +132,16 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._congested = True
 
     def resume_writing(self) -> None:
-        """Resume sending (asyncio calls this)."""
+        """Resume sending packets, because the send buffer has drained (asyncio calls this)."""
         self._congested = False
 
     # --- outputs ------------------------------------------------------------------------------
 
     def pump(self) -> None:
-        """Handle all outputs, and set the timer. The `on_event` callback may use `call`.
+        """Handle all pending outputs of the state machine, and set the timer for its next timeout.
 
         Call this method after inputs that did not go through `call`. One `pump` is enough for a
-        batch of inputs.
+        batch of inputs. The `on_event` callback, which `pump` invokes, may use `call`.
         """
         while (output := self.machine.poll()) is not None:
             match output:
@@ -156,7 +159,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._arm()
 
     def wake_by(self, at: float | None) -> None:
-        """Schedule `handle_timeout` no later than `at`.
+        """Schedule `handle_timeout` no later than the event-loop time `at`; None does nothing.
 
         This method is cheaper than `pump`. It is sufficient after an input that produced no outputs
         and only changed `next_timeout`.
@@ -165,7 +168,10 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             self._arm()
 
     def _arm(self) -> None:
-        """Set the timer only if its deadline has changed, because setting a timer is expensive."""
+        """Set the timer to the state machine's next timeout, unless the deadline is unchanged.
+
+        An unchanged timer is kept, because setting a timer is expensive.
+        """
         at = self.machine.next_timeout()
         if at != self._armed_for:
             if self._timer is not None:

@@ -3,17 +3,18 @@
 The driver tracks which groups may have outputs, and each group's next timeout. The groups are
 independent of each other. Their heartbeats share a frame because the driver does two things:
 
-- The driver handles timeouts at multiples of `grain`, which delays them slightly. A group counts
-  its next period from that time, so groups that were due together stay synchronised.
+- The driver handles timeouts at multiples of `grain` seconds, which delays them slightly. A group
+  counts its next period from the delayed time, so groups that were due together stay synchronised.
 - The driver collects the outputs of all groups that had an input, and batches the messages by
   receiver (`raft.codec.encode_batch`).
 
 Quiescent groups (`Raft.quiesce`) have no timer and send nothing. Because a quiescent leader sends
-no heartbeats, call `unreachable` when a server dies. The call wakes the groups whose leader was
-that server.
+no heartbeats, call `unreachable` when a server dies. `unreachable` wakes the quiescent groups whose
+leader was the dead server.
 
-`raft.groups.Groups` supersedes this driver. That class also shares one log between the groups and
-quiesces idle groups. This driver remains for programs that write each group's `Persist` themselves.
+`raft.groups.Groups` supersedes this driver. Unlike this driver, `raft.groups.Groups` shares one log
+between the groups and quiesces idle groups. This driver remains for programs that write each
+group's `Persist` outputs to disk themselves.
 
 Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats and quiescence.
 """
@@ -28,7 +29,7 @@ from typing import TypeAlias
 from raft import Message, Output, Raft, SendMessage
 from raft.codec import decode_batch, encode_batch
 
-#: Called with the group and the output, for each output that is not a message.
+#: Called with a group's name and one output of the group, for each output except `SendMessage`.
 OnOutput: TypeAlias = Callable[[str, Output], None]
 
 
@@ -36,7 +37,8 @@ class Groups:
     """The Raft groups of which one server is a member.
 
     Args:
-        on_output: Callback that must write each `Persist` and apply committed entries.
+        on_output: Called with a group's name and each output except `SendMessage`. The callback
+            must write each `Persist` output to disk, and apply committed entries.
         grain: Timeouts are handled at multiples of this many seconds. Use a fraction of the
             heartbeat interval. Election timeouts become longer by up to `grain`.
     """
@@ -54,12 +56,12 @@ class Groups:
         self._armed: dict[str, float] = {}
 
     def add(self, group: str, machine: Raft) -> None:
-        """Add a group."""
+        """Add the Raft state machine `machine` under the group name `group`."""
         self._machines[group] = machine
         self._changed[group] = None
 
     def machine(self, group: str) -> Raft:
-        """Return a group's state machine, to pass it an input.
+        """Return the Raft state machine of `group`, so that the caller can pass it an input.
 
         The next call of `frames` fetches the outputs that the input causes.
         """
@@ -67,7 +69,9 @@ class Groups:
         return self._machines[group]
 
     def receive(self, data: bytes, now: float) -> None:
-        """Receive a frame from a peer; messages for unknown groups are ignored.
+        """Decode a frame of batched messages from a peer, and pass each message to its group.
+
+        Messages for unknown groups are ignored.
 
         Raises:
             raft.codec.DecodeError: `data` is not a frame.
@@ -77,14 +81,15 @@ class Groups:
                 self.machine(group).receive(message, now)
 
     def unreachable(self, peer: str, now: float) -> None:
-        """Report an unreachable server to all groups, and wake the groups that it leads."""
+        """Report to all groups that `peer` is unreachable, which wakes the groups `peer` leads."""
         for group in self._machines:
             self.machine(group).unreachable(peer, now)
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` is due, rounded up to a multiple of `grain`, or None.
+        """Return the time at which to call `handle_timeout`; None if no group has a timer.
 
-        The caller must call `frames` first, because that method records the groups' new timeouts.
+        The time is rounded up to a multiple of `grain`. The caller must call `frames` first,
+        because `frames` records the groups' new timeouts.
         """
         due = self._due
         while due and self._armed.get(due[0][1]) != due[0][0]:

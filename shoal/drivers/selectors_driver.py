@@ -37,7 +37,10 @@ class Stream:
         self.ended = False  # whether the close was reported to the state machine
 
     def interest(self) -> int:
-        """Return the event to wait for. Reading pauses while the connection has unsent data."""
+        """Return the selector event to wait for: `EVENT_WRITE` or `EVENT_READ`.
+
+        Reading pauses while the stream is connecting or has unsent data.
+        """
         if self.opening or self.unsent:
             return selectors.EVENT_WRITE
         return selectors.EVENT_READ
@@ -49,8 +52,8 @@ class Driver(Generic[_M]):
     Run the driver with `step` or `run`, pass inputs with `call`, and finish with `close`.
 
     Attributes:
-        machine: The state machine, for queries. Inputs go through `call`, which also handles the
-            outputs.
+        machine: The state machine, for read-only access. Pass inputs through `call`, which also
+            handles the outputs.
         address: The address that UDP and TCP are bound to.
 
     Raises:
@@ -81,13 +84,16 @@ class Driver(Generic[_M]):
         self._pump()
 
     def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
-        """Call a method of the state machine with the current time, then handle all outputs."""
+        """Call `method(*args, now, **options)`, handle all outputs, and return the result.
+
+        `method` is an input method of the state machine, and `now` is `time.monotonic()`.
+        """
         result = method(*args, time.monotonic(), **options)
         self._pump()
         return result
 
     def run(self, until: Callable[[], bool], timeout: float) -> bool:
-        """Call `step` until `until()` is true or the timeout expires.
+        """Call `step` until `until()` is true or `timeout` seconds have elapsed.
 
         Return the last result of `until()`.
         """
@@ -130,7 +136,7 @@ class Driver(Generic[_M]):
     # --- outputs ------------------------------------------------------------------------------
 
     def _pump(self) -> None:
-        """Handle all outputs; `on_event` may use `call`."""
+        """Handle all pending outputs of the state machine; `on_event` may use `call`."""
         while (output := self.machine.poll()) is not None:
             match output:
                 case SendDatagram(to, data):

@@ -184,7 +184,7 @@ def log_in(state: Draft, name: str, token: Record) -> Record:
     """Create and return a token for a login that a server has verified.
 
     Args:
-        state: The pending changes to the replicated state.
+        state: The write's view of the replicated state.
         name: The name of the auth method.
         token: The token's fields. Roles are given by name, and unknown roles are ignored.
     """

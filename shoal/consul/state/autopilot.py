@@ -24,7 +24,8 @@ DEFAULT: Final[Record] = {
     "UpgradeVersionTag": "",
 }
 
-#: The index of the default settings. No write ever has this index.
+#: The `CreateIndex` and `ModifyIndex` that are reported for the default settings. No write ever has
+#: this index.
 INDEX: Final = 1
 
 
@@ -34,7 +35,10 @@ def _need(state: Reader, level: Level) -> None:
 
 
 def configure(state: Draft, wanted: Record, cas: int | None) -> bool:
-    """Replace the settings; return False if `cas` is given and differs from their `ModifyIndex`."""
+    """Replace the autopilot settings, and return whether they were written.
+
+    If `cas` is not None, `cas` must equal the stored `ModifyIndex`, or 0 if no settings are stored.
+    """
     _need(state, WRITE)
     known = state.record(*_NAME)
     if cas is not None and cas != (0 if known is None else known["ModifyIndex"]):
@@ -50,19 +54,19 @@ def remove(state: Draft, raft_id: str) -> None:
 
 
 def removed(state: Draft, raft_id: str) -> None:
-    """Record that a server is no longer in the Raft configuration."""
+    """Delete the pending removal request of a server that has left the Raft configuration."""
     _need(state, WRITE)
     state.delete("removals", raft_id)
 
 
 def removals(state: Reader) -> Found:
-    """Return the ids of the servers to remove."""
+    """Return the Raft IDs of the servers that the leader has been requested to remove."""
     _need(state, READ)
     return Found([removal["ID"] for removal in state.records("removals")], 0)
 
 
 def configuration(state: Reader) -> Found:
-    """Return the settings."""
+    """Return the stored autopilot settings, or the default settings if none are stored."""
     _need(state, READ)
     known = state.record(*_NAME)
     shown = DEFAULT | {"CreateIndex": INDEX, "ModifyIndex": INDEX} if known is None else known
@@ -70,7 +74,7 @@ def configuration(state: Reader) -> Found:
 
 
 def allowed(state: Reader) -> Found:
-    """Reject a request without permission to read the servers' health."""
+    """Reject a request that lacks `operator:read`, which reading the servers' health requires."""
     _need(state, READ)
     return Found(None, 0)
 

@@ -1,7 +1,8 @@
-"""The registry of state functions, which log entries and requests between agents call by name.
+"""The registry of the functions that read and write the replicated state.
 
-A function is named `MODULE.FUNCTION`, and takes the state as its first argument. The function names
-and the order of their arguments must never change, because existing logs contain both.
+Raft log entries and requests between agents call a function by its name, `MODULE.FUNCTION`. Each
+function takes the state as its first argument. The function names and the order of their arguments
+must never change, because existing Raft logs contain both.
 """
 
 from __future__ import annotations
@@ -61,12 +62,13 @@ MODULES: Final[tuple[ModuleType, ...]] = (
 
 @frozen
 class Call:
-    """A call of a state function by name.
+    """A request to run a read or write function on the replicated state.
 
     Attributes:
-        name: The name of the function.
-        arguments: The arguments after the state; msgpack must be able to encode them.
-        token: The secret of the request's token; "" if it has none.
+        name: The name of the function, such as "keys.get".
+        arguments: The function's arguments, except for the first argument (the state). msgpack must
+            be able to encode the arguments.
+        token: The secret ID of the request's ACL token; "" if the request has no token.
         at: The time of the request, in seconds since 1970.
     """
 

@@ -51,7 +51,7 @@ _ANY: Final = ("0.0.0.0", "::", "[::]")  # noqa: S104 - compared, not bound
 
 
 def register(state: Draft, request: Record, datacenter: str) -> bool:
-    """Register the node, the service and the checks of a request."""
+    """Write the node, service and checks of a catalog registration request; return True."""
     node = request.get("Node", "")
     if not node:
         raise ConsulError(500, "Must provide node")
@@ -94,7 +94,11 @@ def register(state: Draft, request: Record, datacenter: str) -> bool:
 
 
 def deregister(state: Draft, node: str, service: str, check: str) -> bool:
-    """Remove a service, a check, or a node with all its records; ignore unknown records."""
+    """Deregister a service, a health check or a whole node from the catalog; return True.
+
+    The service is removed if `service` is set, otherwise the check if `check` is set, and otherwise
+    the node with its services and checks. Unknown records are ignored.
+    """
     if not node:
         raise ConsulError(500, "Must provide node")
     _check_right_to_remove(state, node, service, check)
@@ -108,7 +112,7 @@ def deregister(state: Draft, node: str, service: str, check: str) -> bool:
 
 
 def _prepared(service: Record) -> Record:
-    """Return a service in its stored form."""
+    """Validate the service of a registration request, and return the record to store."""
     name, id_ = service.get("Service", ""), service.get("ID", "")
     if id_ and not name:
         raise ConsulError(500, "Must provide service name with ID")
@@ -168,7 +172,7 @@ def _check_right_to_check(
 
 
 def _check_right_to_remove(state: Draft, node: str, service_id: str, check_id: str) -> None:
-    """Reject the removal of a record without the necessary permissions."""
+    """Reject a deregistration unless the token may write the node or the affected service."""
     if state.access.allows("node", node, WRITE):
         return
     if service_id:
@@ -204,7 +208,10 @@ def nodes(state: Reader, meta: dict[str, str], near: str) -> Found:
 
 
 def services(state: Reader, meta: dict[str, str]) -> Found:
-    """Return the tags of all services, keyed by service name."""
+    """Return the tags of all services, keyed by service name.
+
+    Only instances on nodes whose metadata contains all the pairs in `meta` are considered.
+    """
     shown: dict[str, dict[str, None]] = {}
     passed: dict[str, bool] = {}
     for key, service in state.items("services"):
@@ -218,7 +225,11 @@ def services(state: Reader, meta: dict[str, str]) -> Found:
 
 
 def service(state: Reader, name: str, tags: list[str], meta: dict[str, str], near: str) -> Found:
-    """Return the instances of a service, each with its node."""
+    """Return the instances of the service `name`, each with the fields of its node.
+
+    An instance must have all `tags`, and its node must have all the metadata in `meta`. If `near`
+    names a node, instances are sorted by estimated round-trip time from that node.
+    """
     index, watch = service_index(state, name, "nodes", "services")
     shown = [
         tagged(describe_instance(node, instance))
@@ -232,7 +243,7 @@ def service(state: Reader, name: str, tags: list[str], meta: dict[str, str], nea
 
 
 def node(state: Reader, name: str) -> Found:
-    """Return a node with its services, or None."""
+    """Return `[node, services]` for the node `name`; None if it is unknown or not readable."""
     record = find_node(state, name)
     if record is None or not state.access.allows("node", record["Node"], READ):
         return Found(None, 0)

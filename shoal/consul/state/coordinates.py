@@ -48,7 +48,7 @@ def nodes(state: Reader, near: str) -> Found:
 
 
 def node(state: Reader, name: str) -> Found:
-    """Return the coordinates of a node, one for each segment."""
+    """Return the network coordinates of a node, one for each network segment."""
     if not state.access.allows("node", name, READ):
         raise denied()
     shown = [
@@ -65,7 +65,7 @@ def by_distance(
     """Return `values` sorted by distance from the node `near`, with unknown distances last.
 
     Args:
-        state: The state.
+        state: The request's view of the replicated state.
         near: The name of the reference node. If the name is "" or the node has no coordinate, the
             order is unchanged.
         values: The values to sort.

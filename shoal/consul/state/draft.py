@@ -1,4 +1,4 @@
-"""A pending write, which can read its own changes and applies them atomically."""
+"""A write transaction, which can read its own pending changes and commits them atomically."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ T = TypeVar("T")
 
 
 class Draft(Reader):
-    """The state for one write, with its pending changes.
+    """A write's view of the replicated state, including the changes that are not yet committed.
 
     Args:
         store: The key-value store that holds the state.
         access: The permissions of the request.
         at: The time of the request, in seconds since 1970.
-        next_index: Returns the index that the next change will have.
+        next_index: Returns the store index (`ModifyIndex`) that the next change will have.
         apply: Applies a `kvstore` command to the store.
-        keys_index: See `Reader`.
-        lookups: See `Reader`.
+        keys_index: The store index of the last change to any key of the KV API.
+        lookups: The store's secondary indexes; None to build new indexes.
     """
 
     def __init__(
@@ -57,7 +57,7 @@ class Draft(Reader):
 
     @property
     def index(self) -> int:
-        """The index that the pending changes will have when they are committed."""
+        """The `ModifyIndex` that the pending changes will have when they are committed."""
         return self._next_index()
 
     # --- writing
@@ -70,10 +70,10 @@ class Draft(Reader):
         Args:
             record: The record.
             table: The record's table.
-            names: The record's name in the table.
+            names: The components of the record's primary key, such as a node name and a service ID.
             owner: The session that owns the record; "" for none. The record is deleted when the
                 session ends.
-            is_change: Whether the record gets a new index even if its content is unchanged.
+            is_change: Whether the record gets a new `ModifyIndex` even if its content is unchanged.
         """
         key, data = path(table, *names), encode(record)
         row = self._row(key)
@@ -95,13 +95,17 @@ class Draft(Reader):
         return was_there
 
     def touch(self, *names: str) -> None:
-        """Set the last-change index of the table or service `names` to this write's index."""
+        """Mark a table or service as changed by this write, so that its blocking queries return.
+
+        `names` is a table name, or `SERVICE` and a service name. The last-change index of that
+        table or service becomes this write's index.
+        """
         key = path("changed", *names)
         self._touched[key] = None
         self._written.pop(key, None)
 
     def forget(self, *names: str) -> None:
-        """Delete the last-change index of a service that has no instances left."""
+        """Delete the marker key that records the last change of a service without instances."""
         key = path("changed", *names)
         self._touched.pop(key, None)
         self._write_row(key, None)
@@ -117,14 +121,15 @@ class Draft(Reader):
         return is_first
 
     def end_sessions(self, binding: str) -> None:
-        """Schedule the invalidation of the sessions bound to the node or check `binding`.
+        """Schedule the invalidation of the sessions that depend on a node or health check.
 
-        `commit` invalidates the sessions after applying all writes.
+        `binding` is a result of `node_binding` or `check_binding`. `commit` invalidates the
+        sessions after applying all writes.
         """
         self._ended[binding] = None
 
     def commit(self, operations: Sequence[Operation] = ()) -> Sequence[Any] | TxnFailed:
-        """Apply the pending changes and the key `operations` atomically.
+        """Apply the pending record changes and the KV `operations` in one store transaction.
 
         Return the results of `operations`. If any operation is rejected, change nothing and return
         the `TxnFailed`.
@@ -160,7 +165,7 @@ class Draft(Reader):
         self._begun.clear()
 
     def _write_row(self, key: str, data: bytes | None) -> None:
-        """Record a change to a row; None deletes the row."""
+        """Buffer a write of `data` to the store key `key`; None buffers a deletion."""
         self._written[key] = data
         end = key.find("/", len(ROOT))
         while end >= 0:
@@ -175,7 +180,10 @@ class Draft(Reader):
     # --- reading with the changes
 
     def has_any(self, table: str, *names: str) -> bool:
-        """Return whether `table` has any record whose name begins with the components `names`."""
+        """Return whether any record of `table` has a primary key that starts with `names`.
+
+        Pending writes and deletions are taken into account.
+        """
         prefix = path(table, *names, "")
         written = self._written_below(prefix)
         if any(data is not None for data in written.values()):
@@ -213,7 +221,10 @@ class Draft(Reader):
         return {*super()._keys_matching(text, table, *names), *written}
 
     def _stamped(self, key: str, data: bytes) -> Row:
-        """Return a pending row with the indexes that the row will have after the commit."""
+        """Return the row of a pending write: key, value, `CreateIndex` and `ModifyIndex`.
+
+        Both indexes are the values that the row will have after the commit.
+        """
         old = super()._row(key)
         if old is None:
             return key, data, self.index, self.index

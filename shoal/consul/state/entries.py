@@ -35,14 +35,14 @@ from shoal.consul.state.tree import Record
 
 @frozen
 class _Entry:
-    """The functions for one kind of record.
+    """The functions that implement transaction operations on nodes, services or checks.
 
     Attributes:
-        name: Returns the record's name for errors, given the operation.
-        find: Returns the record, or None.
+        name: Returns a description of an operation's target record, for error messages.
+        find: Returns the stored record that an operation refers to, or None.
         put: Writes the record.
         delete: Deletes the record.
-        describe: Returns the record in the format of responses.
+        describe: Converts a stored record to the HTTP response format.
     """
 
     name: Callable[[Record], str]
@@ -124,7 +124,10 @@ def _identified(kind: str, what: Record) -> Record:
 
 
 def run(state: Reader, kind: str, what: Record) -> list[Record]:
-    """Execute one operation; return its results.
+    """Execute the transaction operation `what` on a node, service or check.
+
+    Return a list with the record that was read or written. The list is empty after a deletion, and
+    if the request may not read the record.
 
     Raises:
         ConsulError: The operation is rejected.

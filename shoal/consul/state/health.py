@@ -30,7 +30,7 @@ def node(state: Reader, name: str) -> Found:
 
 
 def checks(state: Reader, name: str, meta: dict[str, str], near: str) -> Found:
-    """Return the checks of a service."""
+    """Return the health checks of the service `name`, on the nodes that match `meta`."""
     checks_at = cache(partial(checks_by_service, state))
     shown = [
         tagged(check)
@@ -71,7 +71,11 @@ def service(state: Reader, name: str, tags: list[str], meta: dict[str, str], nea
 
 
 def instances(state: Reader, name: str, tags: list[str], meta: dict[str, str]) -> Iterator[Record]:
-    """Yield the instances of a service with their nodes and checks, as they are stored."""
+    """Yield the instances of the service `name`, each with its node and its health checks.
+
+    Only instances that match `tags` and the node metadata `meta`, and that the request may read,
+    are included. Missing tags remain None instead of becoming [].
+    """
     checks_at = cache(partial(checks_by_service, state))
     for record, instance in instances_of(state, name):
         if (

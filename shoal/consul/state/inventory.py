@@ -12,15 +12,18 @@ from shoal.consul.state.tree import SERVICE, VANISHED, Record, escape, path
 
 
 def node_binding(node: str) -> str:
-    """Return the string that identifies `node` in the bindings of sessions.
+    """Return the identifier with which a session declares that it depends on `node`.
 
-    A session that is bound to a node is invalidated when the node is removed.
+    The session is invalidated when the node is deregistered.
     """
     return f"node:{node.lower()}"
 
 
 def check_binding(node: str, check_id: str) -> str:
-    """Return the string that identifies a node's check in the bindings of sessions."""
+    """Return the identifier with which a session declares that it depends on a health check.
+
+    The session is invalidated when the check becomes critical or is deregistered.
+    """
     return f"check:{escape(node.lower())}/{check_id}"
 
 
@@ -30,7 +33,7 @@ def find_node(state: Reader, node: str) -> Record | None:
 
 
 def find_service(state: Reader, node: str, service_id: str) -> Record | None:
-    """Return a service of a node."""
+    """Return the service instance `service_id` of `node`, or None if it is not registered."""
     return state.record("services", node.lower(), service_id)
 
 
@@ -93,10 +96,10 @@ def has_tags(instance: Record, tags: list[str]) -> bool:
 
 
 def service_index(state: Reader, name: str, *tables: str) -> tuple[int, Watch]:
-    """Return a service's last-change index, and the key that a blocking query must watch.
+    """Return the index of a service's last change, and the store key for blocking queries.
 
     Args:
-        state: The state.
+        state: The request's view of the replicated state.
         name: The name of the service.
         tables: The fallback tables. If the service has no instances and no service has ever been
             removed, the index of the last change to these tables is returned.
@@ -138,13 +141,13 @@ def describe_service(service: Record) -> Record:
 
 
 def tagged(record: Record) -> Record:
-    """Return a service, an instance or a check with missing tags replaced by []."""
+    """Return a service or check record whose `Tags` or `ServiceTags` is [] instead of None."""
     name = "Tags" if "Tags" in record else "ServiceTags"
     return record if record[name] is not None else record | {name: []}
 
 
 def describe_instance(node: Record, service: Record) -> Record:
-    """Return an instance of a service in the format of the catalog."""
+    """Return a service instance in the response format of `/v1/catalog/service`."""
     shown: dict[str, Any] = {
         "ID": node["ID"],
         "Node": node["Node"],

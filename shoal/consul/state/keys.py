@@ -37,7 +37,7 @@ def describe(row: Row) -> Record:
 
 
 def get(state: Reader, key: str) -> Found:
-    """Return the entry of a key, or None."""
+    """Return the KV entry for `key`, or None if the key does not exist."""
     need(state.access, "key", key, READ)
     row = state.store.state.tree.records.get(key)
     if row is None:
@@ -48,7 +48,7 @@ def get(state: Reader, key: str) -> Found:
 
 
 def tree(state: Reader, prefix: str) -> Found:
-    """Return the entries with a prefix, in order."""
+    """Return the readable KV entries whose keys start with `prefix`, sorted by key."""
     _need_list(state, prefix)
     shown = Shown(_readable(state, prefix), describe)
     return Found(shown, _index_below(state, prefix), (PREFIX_WATCH, prefix))
@@ -57,7 +57,8 @@ def tree(state: Reader, prefix: str) -> Found:
 def names(state: Reader, prefix: str, separator: str) -> Found:
     """Return the key names that begin with `prefix`, without duplicates.
 
-    Each name is truncated after the first `separator` that follows the prefix.
+    Unless `separator` is "", each name is truncated after the first `separator` that follows the
+    prefix.
     """
     _need_list(state, prefix)
     found: list[str] = [row[KEY] for row in _readable(state, prefix)]
@@ -69,7 +70,7 @@ def names(state: Reader, prefix: str, separator: str) -> Found:
 
 
 def _need_list(state: Reader, prefix: str) -> None:
-    """Reject a request to list the keys under `prefix` if the prefix is hidden.
+    """Reject a request to list `prefix` if the prefix is reserved for internal records.
 
     If `acl.enable_key_list_policy` is set, also require the `list` permission on the prefix.
     """
@@ -110,7 +111,11 @@ def put(
     acquire: str | None,
     release: str | None,
 ) -> bool:
-    """Write a key; return whether it was written."""
+    """Write a KV entry; return False if the check-and-set, lock or unlock condition fails.
+
+    `acquire` and `release` are the ID of a session that locks or unlocks the key. `cas` is the
+    required `ModifyIndex`, and is ignored if `acquire` or `release` is given.
+    """
     need(state.access, "key", key, WRITE)
     command: Command
     if acquire is not None:

@@ -1,8 +1,9 @@
 """In-memory secondary indexes, which find records by name or by service.
 
-The indexes are not part of the replicated state. Each server builds the index of a directory at the
-first lookup in that directory, and then updates the index as the directory changes. Existing data
-therefore needs no migration, and servers of different versions have the same replicated state.
+The indexes are not part of the replicated state. A directory is a group of records with a common
+key prefix, such as all policies or one node's checks. Each server builds the index of a directory
+at the first lookup in that directory, and then updates the index as the directory changes. Existing
+data therefore needs no migration, and servers of different versions have the same replicated state.
 """
 
 from __future__ import annotations
@@ -17,13 +18,15 @@ from kvstore.keys import VISIBLE
 from kvstore.store import Store
 from shoal.consul.state.tree import Record, decode, path, table_of
 
-#: Maps a lower-case index key to the keys of the matching records. No entry is empty.
+#: Maps a lower-case indexed value, such as a policy name, to the store keys of the matching
+#: records. A value without records is removed from the mapping.
 _Index: TypeAlias = dict[str, dict[str, None]]
 
-#: The index key of prepared query templates, which match names other than their own.
+#: The indexed value of all prepared query templates. Templates match by prefix, so they cannot be
+#: looked up by exact name.
 TEMPLATE: Final = "\0template"
 
-#: For each table, the function that returns a record's case-insensitive index key.
+#: For each table, the function that returns a record's indexed value, which is case-insensitive.
 _TEXTS: Final[Mapping[str, Callable[[Record], Any]]] = {
     "checks": lambda check: check["ServiceID"],
     "policies": lambda policy: policy["Name"],
@@ -43,7 +46,7 @@ def text_of(table: str, record: Record) -> str:
 
 
 class Lookups:
-    """The indexes of one store.
+    """The in-memory secondary indexes of one store, which find records by a field's value.
 
     Args:
         store: The store; `follow` must be called for every change to the store.
@@ -54,9 +57,10 @@ class Lookups:
         self._indexes: dict[str, _Index] = {}
 
     def keys(self, text: str, table: str, *names: str) -> Iterable[str]:
-        """Return the store keys of the records whose lookup value (see `text_of`) is `text`.
+        """Return the store keys of the records whose indexed field equals `text`, ignoring case.
 
-        Only the directory that `table` and `names` identify is searched. Case is ignored.
+        Only the records of `table` whose primary key starts with `names` are searched. `text_of`
+        selects the indexed field, such as a policy's name.
         """
         directory = path(table, *names, "")
         index = self._indexes.get(directory)

@@ -1,4 +1,4 @@
-"""The agents in the catalog: the leader records their gossip membership status.
+"""The catalog writes with which the leader records the gossip status of each agent.
 
 Source: Consul agent/consul/leader.go (handleAliveMember and related functions).
 """
@@ -21,11 +21,12 @@ _FAILED: Final = ("critical", "Agent not live or unreachable")
 
 
 def alive(state: Draft, node: Record, service: Record | None) -> None:
-    """Register a live agent.
+    """Register a live agent's node in the catalog, with a passing `serfHealth` check.
 
     Args:
-        state: The state.
-        node: The agent's node. Addresses and metadata that the agent registered are kept.
+        state: The write's view of the replicated state.
+        node: The agent's node record. If the node is already registered, its stored
+            `TaggedAddresses` and `Meta` are kept.
         service: The `consul` service for a server; None for a client agent.
     """
     need(state.access, "operator", "", WRITE)
@@ -39,14 +40,17 @@ def alive(state: Draft, node: Record, service: Record | None) -> None:
 
 
 def failed(state: Draft, node: str) -> None:
-    """Record that an agent has failed, which invalidates the agent's sessions."""
+    """Set a failed agent's `serfHealth` check to critical.
+
+    The sessions that depend on that check are invalidated.
+    """
     need(state.access, "operator", "", WRITE)
     if find_node(state, node) is not None:
         _put_health(state, node, *_FAILED)
 
 
 def gone(state: Draft, node: str) -> None:
-    """Remove an agent that has left, with all its records."""
+    """Deregister the node of an agent that has left, with its services, checks and sessions."""
     need(state.access, "operator", "", WRITE)
     delete_node(state, node)
 

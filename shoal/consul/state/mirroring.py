@@ -25,7 +25,7 @@ _INDEXES: Final = ("CreateIndex", "ModifyIndex")
 
 
 def records(state: Reader) -> Found:
-    """Return the records to replicate, each as its table, ID and content."""
+    """Return all ACL policies, roles and global tokens, each as `[table, ID, content]`."""
     need(state.access, "acl", "", WRITE)  # the records contain secrets
     shown = [
         [table, id_, {name: value for name, value in record.items() if name not in _INDEXES}]
@@ -43,7 +43,10 @@ def copied(state: Reader) -> Found:
 
 
 def copy(state: Draft, written: list[list[Any]], deleted: list[list[str]]) -> None:
-    """Apply the primary datacenter's writes and deletions."""
+    """Apply ACL changes that were replicated from the primary datacenter.
+
+    Each item of `written` is `[table, ID, record]`, and each item of `deleted` is `[table, ID]`.
+    """
     need(state.access, "acl", "", WRITE)
     for table, id_ in deleted:
         _check_table(table)
@@ -70,7 +73,7 @@ def _check_table(table: str) -> None:
 
 
 def _put_token(state: Draft, token: Record) -> None:
-    """Write a token, replacing any local token with the same secret."""
+    """Write a replicated ACL token, and delete any other token that has the same secret ID."""
     known = state.record("secrets", token["SecretID"])
     if known is not None and known["Accessor"] != token["AccessorID"]:
         delete_token(state, state.record("tokens", known["Accessor"]))

@@ -62,9 +62,9 @@ def token(state: Reader, secret: str) -> Found:
 
 
 def tokens(state: Reader) -> Found:
-    """Return all tokens that have a legacy form; ACL write permission is required.
+    """Return the legacy tokens and the management tokens, in the legacy format.
 
-    The legacy format contains each token's secret.
+    ACL write permission is required, because the legacy format contains each token's secret.
     """
     need(state.access, "acl", "", WRITE)
     shown = [_describe(record) for record in state.records("tokens") if _is_old(record)]

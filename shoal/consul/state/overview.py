@@ -1,4 +1,4 @@
-"""Summaries of the catalog for the web page: `/v1/internal/ui`."""
+"""Summaries of the catalog for the web UI: `/v1/internal/ui`."""
 
 from __future__ import annotations
 

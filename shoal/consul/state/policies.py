@@ -82,7 +82,7 @@ def policy(state: Reader, id_: str, name: str) -> Found:
 
 
 def policies(state: Reader) -> Found:
-    """Return all policies without their rules."""
+    """Return all ACL policies, without their `Rules` fields."""
     need(state.access, "acl", "", READ)
     shown = []
     for record in state.records("policies"):
@@ -184,7 +184,7 @@ def describe_role(state: Reader, record: Record | None) -> Record:
 
 
 def link_policies(state: Reader, links: Iterable[Record]) -> list[str]:
-    """Resolve links by ID or name to the IDs of the linked policies.
+    """Return the distinct policy IDs for `links`, each of which has a policy's `ID` or `Name`.
 
     Raises:
         ConsulError: A linked policy is unknown.
@@ -204,7 +204,7 @@ def link_policies(state: Reader, links: Iterable[Record]) -> list[str]:
 
 
 def check_identities(owner: Record) -> None:
-    """Validate service identities and node identities.
+    """Validate the service identities and node identities of the token or role `owner`.
 
     Raises:
         ConsulError: An identity is invalid.
@@ -222,7 +222,7 @@ def check_identities(owner: Record) -> None:
 
 
 def distinct_identities(owner: Record) -> Record:
-    """Return the service identities and node identities, deduplicated and sorted by name."""
+    """Return the service and node identities of a token or role, deduplicated and sorted."""
     services: dict[str, Record] = {}
     for identity in owner["ServiceIdentities"]:
         name, places = identity["ServiceName"], identity.get("Datacenters")
@@ -245,7 +245,8 @@ def distinct_identities(owner: Record) -> Record:
 def described_links(state: Reader, owner: Record) -> Record:
     """Return a token's or role's policy links, role links and identities in the response format.
 
-    Links have the records' current names, and links to deleted records are omitted.
+    Each link has the current name of its policy or role. Links to deleted policies and roles are
+    omitted.
     """
     shown: dict[str, Any] = {}
     for field, table in (("Policies", "policies"), ("Roles", "roles")):
@@ -270,7 +271,7 @@ def stamps(record: Record) -> Record:
 
 
 def check_id(id_: str, what: str) -> None:
-    """Validate an ID.
+    """Validate the ID of an ACL record; `what` names the record type in the error message.
 
     Raises:
         ConsulError: `id_` is not a UUID.

@@ -23,10 +23,11 @@ def primary_of(state: Draft) -> str:
 def check_home(state: Draft, table: str, id_: str = "") -> None:
     """Reject a change that only the primary datacenter may make.
 
-    A secondary datacenter may neither change a replicated record nor create a global record.
+    A secondary datacenter may not change an ACL record that was replicated from the primary
+    datacenter, and may not create policies, roles or global tokens.
 
     Args:
-        state: The state.
+        state: The write's view of the replicated state.
         table: The table of the record.
         id_: The record's ID; "" for a new record.
 

@@ -38,14 +38,14 @@ def create(state: Draft, query: Record) -> str:
 
 
 def update(state: Draft, query: Record) -> None:
-    """Replace a query."""
+    """Replace the prepared query that has the ID `query["ID"]`."""
     _check_right(state.access, query)
     _known(state, query["ID"])
     _put(state, query)
 
 
 def delete(state: Draft, id_: str) -> None:
-    """Delete a query."""
+    """Delete the prepared query `id_`."""
     _known(state, id_)
     state.delete("queries", id_)
     state.touch("queries")
@@ -82,7 +82,7 @@ def _put(state: Draft, query: Record) -> None:
 
 
 def _rivals(state: Draft, query: Record) -> list[Record]:
-    """Return the stored queries whose name or ID equals the name of `query`, sorted by ID."""
+    """Return the stored prepared queries whose name or ID equals `query["Name"]`, sorted by ID."""
     name = query["Name"].lower()
     found = [other for other in _templates(state) if other["Name"].lower() == name]
     found += _plain(state, name)
@@ -92,7 +92,7 @@ def _rivals(state: Draft, query: Record) -> list[Record]:
 
 
 def _plain(state: Reader, name: str) -> list[Record]:
-    """Return the queries with a given name that are not templates."""
+    """Return the prepared queries that are named `name`, ignoring case, except for templates."""
     found = state.matching(name, "queries") if name else ()
     return [query for query in found if not query["Template"]["Type"]]
 
@@ -103,7 +103,11 @@ def _templates(state: Reader) -> Iterator[Record]:
 
 
 def _clash(one: Record, other: Record) -> bool:
-    """Return whether two queries would conflict if they had the same name."""
+    """Return whether two prepared queries would conflict if they had the same name.
+
+    A template does not conflict with a non-template query, and unnamed non-template queries do not
+    conflict with each other.
+    """
     has_name = bool(other["Name"]) or bool(other["Template"]["Type"])
     return has_name and bool(one["Template"]["Type"]) == bool(other["Template"]["Type"])
 
@@ -161,7 +165,7 @@ def queries(state: Reader) -> Found:
 
 
 def explain(state: Reader, name: str) -> Found:
-    """Return the query for a name, with its template rendered, or None."""
+    """Return the prepared query that `name` resolves to, or None; a template is rendered."""
     record = resolve(state, name)
     if record is not None and not _may(state.access, record, READ):
         raise denied()
@@ -172,10 +176,11 @@ def execute(state: Reader, name: str, here: str, near: str, seed: int) -> Found:
     """Return the prepared query for `name` and the matching instances; None for an unknown name.
 
     Args:
-        state: The state.
+        state: The request's view of the replicated state.
         name: A query's ID, a query's name, or a name that matches a query template.
-        here: The node name of the agent that received the request, which replaces `_agent`.
-        near: The reference node for sorting by distance; overrides the query's setting.
+        here: The node name of the agent that received the request. This name is used if the
+            reference node for sorting is `_agent`.
+        near: The reference node for sorting by distance; "" to use the query's `Near` setting.
         seed: The seed for shuffling the instances.
     """
     record = resolve(state, name)
@@ -190,7 +195,7 @@ def found_by(state: Reader, record: Record) -> Found:
 
 
 def run(state: Reader, record: Record, here: str, near: str, seed: int) -> list[Record]:
-    """Return the instances that a query finds in this datacenter."""
+    """Return the service instances in this datacenter that match the prepared query `record`."""
     if record["Token"]:
         state = _by_rights_of(state, record["Token"])
     wanted = record["Service"]
@@ -225,7 +230,11 @@ def _by_rights_of(state: Reader, token: str) -> Reader:
 
 
 def _is_fine(instance: Record, *, only_passing: bool, ignored: list[str] | None) -> bool:
-    """Return whether an instance meets a query's health requirement."""
+    """Return whether a service instance is healthy enough for a prepared query.
+
+    No check may be critical, and with `only_passing` every check must be passing. The checks whose
+    IDs are in `ignored` do not count.
+    """
     statuses = {
         check["Status"] for check in instance["Checks"] if check["CheckID"] not in (ignored or ())
     }
@@ -233,7 +242,11 @@ def _is_fine(instance: Record, *, only_passing: bool, ignored: list[str] | None)
 
 
 def resolve(state: Reader, name: str) -> Record | None:
-    """Return the query for a name, with its template rendered, or None."""
+    """Return the prepared query that `name` refers to, or None.
+
+    `name` is tried as an ID, and then as an exact name. Otherwise, the template whose name is the
+    longest prefix of `name` is rendered and returned.
+    """
     if check_uuid(name) is None:
         record = state.record("queries", name)
         if record is not None:
@@ -250,7 +263,7 @@ def resolve(state: Reader, name: str) -> Record | None:
 
 
 def _may(access: Access, record: Record, level: int) -> bool:
-    """Return whether the request has a permission on a query."""
+    """Return whether `access` grants the permission `level` on the prepared query `record`."""
     if _has_name(record):
         return access.allows("query", record["Name"], READ if level == READ else WRITE)
     return level != READ or access.allows("acl", "", WRITE)
@@ -270,7 +283,7 @@ def _check_right(access: Access, record: Record) -> None:
 
 
 def _shown(access: Access, record: Record) -> Record:
-    """Return a query, with its token redacted unless the request has ACL write permission."""
+    """Return a prepared query, with `Token` redacted unless `access` includes `acl:write`."""
     if record["Token"] and not access.allows("acl", "", WRITE):
         return record | {"Token": _HIDDEN}
     return record

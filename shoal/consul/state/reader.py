@@ -18,25 +18,25 @@ _T = TypeVar("_T")
 #: The keys that a blocking query waits for: `(KEY_WATCH, key)` or `(PREFIX_WATCH, prefix)`.
 Watch: TypeAlias = tuple[str, str]
 
-#: A key with its value, its creation index and its modification index.
+#: A store key with its value, its `CreateIndex` and its `ModifyIndex`.
 Row: TypeAlias = tuple[str, bytes, int, int]
 
 KEY_WATCH: Final = "key"
 PREFIX_WATCH: Final = "prefix"
 
-#: The directory of the keys that record the last change of each table. A blocking query on Consul's
-#: tables watches this directory.
+#: The prefix of the marker keys that record the last change of each table. A blocking query on
+#: internal tables, such as the catalog, watches this prefix.
 CHANGED: Final = f"{ROOT}changed/"
 
 
 @frozen
 class Found:
-    """The result of a read.
+    """The result of a read, with the information that a blocking query needs.
 
     Attributes:
-        value: The value.
-        index: The index of the value, for `X-Consul-Index`.
-        watch: The keys on which the result depends.
+        value: The value that was read.
+        index: The store index at which the value last changed, for the `X-Consul-Index` header.
+        watch: The store key or key prefix that a blocking query watches for changes to the result.
         seen: The store's applied index at the time of the read. A blocking query waits for changes
             after this index.
     """
@@ -50,11 +50,11 @@ class Found:
 class Shown:
     """A list of rows that are converted to the response format lazily, during iteration.
 
-    With lazy conversion, a long list blocks the event loop for only about a tenth as long. Rows are
-    immutable, so the list reflects the state at the time the list was created.
+    Lazy conversion reduces the time for which a long list blocks the event loop to about a tenth.
+    Rows are immutable, so the list reflects the state at the time the list was created.
 
     Args:
-        rows: The rows.
+        rows: The stored rows to convert.
         describe: Converts one row to the response format.
     """
 
@@ -70,13 +70,13 @@ class Shown:
 
 
 class Reader:
-    """The state for one request.
+    """One request's read-only view of the replicated state, with the request's permissions.
 
     Args:
         store: The key-value store that holds the state.
         access: The permissions of the request.
         at: The time of the request, in seconds since 1970.
-        keys_index: The index of the last change of any of the users' keys.
+        keys_index: The store index of the last change to any key of the KV API.
         lookups: The store's secondary indexes; new ones are built if this is omitted.
     """
 
@@ -99,7 +99,10 @@ class Reader:
 
     @property
     def checks_records(self) -> bool:
-        """Whether writes check the permission for each record; see `tokens.establish`."""
+        """Whether the permission for every affected record must be checked.
+
+        For a write, this is False until all servers support such checks; see `tokens.establish`.
+        """
         return isinstance(self.access, Asked)
 
     def record(self, table: str, *names: str) -> Record | None:
@@ -108,13 +111,14 @@ class Reader:
         return None if row is None else _record(row)
 
     def records(self, table: str, *names: str) -> Iterator[Record]:
-        """Yield the records of a table whose names begin with the components `names`, in order."""
+        """Yield the records of `table` whose primary key starts with `names`, sorted by key."""
         return map(_record, self._rows(path(table, *names, "")))
 
     def matching(self, text: str, table: str, *names: str) -> Iterator[Record]:
-        """Yield the records whose lookup value is `text`, ignoring case, sorted by name.
+        """Yield the records of `table` whose indexed field equals `text`, ignoring case.
 
-        `lookups.text_of` defines a record's lookup value.
+        `lookups.text_of` selects the indexed field, such as a policy's name. Only records whose
+        primary key starts with `names` are included, sorted by key.
         """
         wanted = text.lower()
         for key in sorted(self._keys_matching(wanted, table, *names)):
@@ -123,22 +127,25 @@ class Reader:
                 yield record
 
     def items(self, table: str, *names: str) -> Iterator[tuple[tuple[str, ...], Record]]:
-        """Yield a pair for each record of `table` whose name begins with the components `names`.
+        """Yield `(rest, record)` for each record of `table` whose primary key starts with `names`.
 
-        Each pair contains the remaining components of the name, and the record.
+        `rest` contains the components of the primary key that follow `names`.
         """
         prefix = path(table, *names, "")
         for row in self._rows(prefix):
             yield tuple(map(unescape, row[0][len(prefix) :].split("/"))), _record(row)
 
     def names(self, table: str, *names: str) -> Iterator[tuple[str, ...]]:
-        """Yield only the names that `items` yields, without decoding the records."""
+        """Yield the rest of each primary key in `table` that starts with the components `names`.
+
+        Unlike `items`, this method does not decode the records.
+        """
         prefix = path(table, *names, "")
         for row in self._rows(prefix):
             yield tuple(map(unescape, row[0][len(prefix) :].split("/")))
 
     def has_any(self, table: str, *names: str) -> bool:
-        """Return whether `table` has any record whose name begins with the components `names`."""
+        """Return whether any record of `table` has a primary key that starts with `names`."""
         return self.store.count(path(table, *names, "")) > 0
 
     def changed(self, *tables: str) -> int:
@@ -146,7 +153,10 @@ class Reader:
         return max(self.touched(table) for table in tables)
 
     def touched(self, *names: str) -> int:
-        """Return the index of the last `Draft.touch` of a table or service; 0 if there was none."""
+        """Return the store index of the last change to a table or service; 0 if none is recorded.
+
+        `names` is a table name, or `SERVICE` and a service name.
+        """
         row = self._row(path("changed", *names))
         return 0 if row is None else row[3]
 

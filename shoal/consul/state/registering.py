@@ -1,8 +1,9 @@
 """Catalog writes, with their cascading effects.
 
-A write updates the index of its table, and the index of every service whose health the write may
-affect. When a service loses its last instance, the service's index is deleted, and the shared index
-`VANISHED` is updated instead.
+Each table and each service has a last-change index, which blocking queries watch. A write updates
+that index for its table, and for every service whose health the write may affect. When a service
+loses its last instance, the service's index is deleted, and the index `VANISHED`, which all removed
+services share, is updated instead.
 
 The public functions check the permission for both the old and the new version of a record. Deleting
 dependent records, such as a node's services and checks, needs no additional permission.
@@ -37,7 +38,11 @@ CRITICAL: Final = "critical"
 
 
 def put_node(state: Draft, node: Record) -> None:
-    """Write a node; an existing node with the same ID and another name is renamed."""
+    """Write a catalog node.
+
+    If a node with the same ID is registered under another name, that node is first deleted with its
+    services and checks.
+    """
     name, id_ = node["Node"], node["ID"]
     before = find_node(state, name)
     _need(state, "node", name, *(() if before is None else (before["Node"],)))
@@ -166,7 +171,10 @@ def delete_service(state: Draft, node: str, service_id: str) -> None:
 def _delete_service(
     state: Draft, node: str, service: Record, checks: list[Record], *, may_vanish: bool = True
 ) -> None:
-    """Delete a service with its checks; see `_forget_instance` for `may_vanish`."""
+    """Delete a service instance of `node`, and the health checks in `checks`.
+
+    `may_vanish` is False if the service is known to have another instance.
+    """
     for check in checks:
         _delete_check(state, check)
     state.delete("services", node.lower(), service["ID"])
@@ -198,7 +206,10 @@ def _need(state: Draft, kind: str, *names: str) -> None:
 
 
 def _need_either(state: Draft, node: str, service: str) -> None:
-    """Reject a request that may write neither `node` nor `service`; "" means no service."""
+    """Reject a request that has write permission on neither `node` nor `service`.
+
+    If `service` is "", only the permission on `node` counts.
+    """
     record = find_node(state, node)
     name = node if record is None else record["Node"]
     if (
@@ -254,7 +265,7 @@ def _check_name(state: Draft, node: Record, whose: str, *, may_adopt: bool) -> N
 
 
 def _by_name(check: Record) -> tuple[str, ...]:
-    """Return the path of a check's entry in the secondary index `named`.
+    """Return the table and primary key of a check's entry in the secondary index `named`.
 
     That index lists the checks that have a service name but no service ID.
     """
@@ -291,7 +302,9 @@ def _touch_checked(state: Draft, check: Record) -> None:
 
 
 def _forget_instance(state: Draft, node: str, service: Record, *, may_vanish: bool = True) -> None:
-    """Remove an instance from its service; removing the last instance removes the service.
+    """Remove a service instance from the `instances` table, and record the service's change.
+
+    After the last instance is removed, the service's last-change index is deleted.
 
     The caller passes `may_vanish=False` if the service is known to have another instance.
     """

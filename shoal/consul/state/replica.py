@@ -1,8 +1,8 @@
 """One replica of the state, which applies log entries and serves reads.
 
-An entry is either a `kvstore` command, such as the leader's internal commands, or a call. A call
-contains the name of a function in this package and the function's arguments. The function runs on
-every server when the entry is applied, so no other change can interleave. The function must be
+A Raft log entry is either a `kvstore` command, such as the leader's internal commands, or a call. A
+call contains the name of a function in this package and the function's arguments. The function runs
+on every server when the entry is applied, so no other change can interleave. The function must be
 deterministic: it may use only the state and its arguments, and no clock or randomness.
 """
 
@@ -44,31 +44,33 @@ from shoal.node.wire.responses import Answer, Done, Refused, Retry
 #: never uses the byte.
 CALL: Final = b"\xc1"
 
-#: The prefix of a lease read and of its response. Only a leader with a valid lease serves such a
-#: read. If no call follows the prefix, the read returns the commit index. Servers of version 0.2
-#: respond with an error instead.
+#: The prefix of a lease-based read request and of its response. Only a leader with a valid leader
+#: lease serves such a read. If no call follows the prefix, the read returns the commit index.
+#: Servers that run Shoal 0.2 respond to every lease-based read with an error.
 LEASED: Final = CALL + CALL
 
 #: The first bytes of the response to a successful read: status 200, and an array of four elements.
 _FOUND: Final = b"\x92" + msgpack.packb(200) + b"\x94"
 
-#: The reads that depend only on Consul's own records, and not on the users' keys.
+#: The name prefixes of the read functions that depend only on internal records, such as the
+#: catalog, and not on the keys of the KV API.
 _OF_RECORDS: Final = ("catalog.", "coordinates.", "health.", "overview.")
-#: Reads that depend only on the state and the token, and not on the time or on Raft.
+#: The name prefixes of the read functions that depend only on the replicated state and the ACL
+#: token, and not on the time or on the Raft status.
 _CACHEABLE: Final = (*_OF_RECORDS, "keys.", "sessions.")
 
-#: The kinds of requests that are calls.
+#: The kinds of read requests, whose payload is an encoded call.
 _CALLED: Final = frozenset({RequestKind.READ, RequestKind.STALE})
 
-#: The key of the ACL settings.
+#: The store key of the ACL settings.
 SETTINGS: Final = path("settings", ACL)
 
 #: A key whose revision is the index at which the cluster was last recovered from one server.
 _RECOVERED: Final = path("recovery", "last")
 
-#: The store's configuration. The limits are Consul's, except where Shoal's own records need higher
-#: limits. The value size limit is also higher, because an operator may raise `kv_max_value_size` up
-#: to `agent.settings.REQUEST_BYTES_MAX`.
+#: The store's configuration. The limits equal Consul's limits, except where internal records need
+#: higher limits. The value size limit is also higher, because an operator may raise
+#: `kv_max_value_size` up to `agent.settings.REQUEST_BYTES_MAX`.
 CONFIG: Final = attrs.evolve(
     CONSUL_CONFIG,
     key_size_max=65_536,
@@ -79,12 +81,13 @@ CONFIG: Final = attrs.evolve(
 
 
 class ConsulReplica(Replica):
-    """One server's replica of the key-value store that holds the users' keys and Consul's records.
+    """One server's replica of the store with the KV entries, catalog, sessions and ACLs.
 
     Attributes:
         consensus: Returns the server's own Raft status.
         gate: The ACL settings in this server's configuration.
-        lease_index: Returns the commit index if the server is a leader with a valid lease.
+        lease_index: Returns the commit index if the server is a leader with a valid leader lease,
+            and otherwise None.
         lookups: The secondary indexes.
     """
 
@@ -117,7 +120,7 @@ class ConsulReplica(Replica):
 
     @property
     def keys_index(self) -> int:
-        """The index of the last change of any of the users' keys."""
+        """The store index of the last change to any key of the KV API."""
         return self._keys_index
 
     def restore(self, data: bytes) -> None:
@@ -130,7 +133,7 @@ class ConsulReplica(Replica):
         self._recovered_at = 0 if recovered is None else recovered.mod_revision
 
     def skip_to(self, index: int) -> None:
-        """Advance the replica to `index`.
+        """Advance the replica's applied index to `index`, and record that index as a recovery.
 
         Every later read reports an index of at least `index`, so all waiting blocking queries
         return.
@@ -152,10 +155,10 @@ class ConsulReplica(Replica):
         return self._rights.cover_records(self.store)
 
     def access(self, secret: str, at: float) -> Access:
-        """Return the permissions of a token, given its secret.
+        """Return the permissions of the ACL token `secret` at the time `at` (seconds since 1970).
 
         Raises:
-            ConsulError: The token is unknown.
+            ConsulError: The token is unknown or has expired.
         """
         return self._rights.of(self.store, secret, at)
 
@@ -168,7 +171,11 @@ class ConsulReplica(Replica):
         return not gate.enabled or gate.is_open(self._rights.settings(self.store), writes=writes)
 
     def admits(self, call: Call) -> bool:
-        """Return whether this server may execute or propose a call now."""
+        """Return whether this server may execute or propose `call` now.
+
+        Until the stored ACL settings are as strict as this server's configuration, only Raft status
+        reads and calls with the servers' internal token are admitted.
+        """
         return (
             self.enforces_acls(writes=call.name in WRITES)
             or call.name == "servers.consensus"  # `/v1/status/` needs no permission
@@ -244,7 +251,10 @@ class ConsulReplica(Replica):
         return self._records_version, 0 if is_of_records else self.store.applied_index
 
     def query(self, data: bytes) -> Answer:
-        """Serve another agent's read; empty `data` is a read barrier and gets an empty response."""
+        """Serve a read request from another agent.
+
+        Empty `data` is a read barrier, which gets an empty response.
+        """
         if not data:
             return Done(b"")
         if not data.startswith(CALL):
@@ -257,7 +267,7 @@ class ConsulReplica(Replica):
         return Done(LEASED + (self._respond(call) if call else index.to_bytes(8)))
 
     def _respond(self, data: bytes) -> bytes:
-        """Return the encoded result or rejection of an encoded read."""
+        """Run the read function that `data` encodes, and return the encoded result or error."""
         try:
             call = decode_call(data)
             if call.name.startswith(_CACHEABLE):
@@ -282,7 +292,10 @@ class ConsulReplica(Replica):
         return data
 
     def _told(self, call: Call) -> tuple[Any, ...]:
-        """Execute a read for another agent; remove the token from an executed prepared query."""
+        """Execute a read for another agent, and return the fields of the `Found` as a tuple.
+
+        In the result of a prepared query execution, the query's ACL token is blanked.
+        """
         found = self.read(call)
         if call.name == name_of(queries.execute) and found.value:
             # The agent may execute the query with the query's token, but must not receive
@@ -294,7 +307,7 @@ class ConsulReplica(Replica):
     # --- writes
 
     def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
-        """Execute an entry; return the encoded response."""
+        """Apply the payload of the Raft log entry at `index`; return the encoded response."""
         now = milliseconds if milliseconds is None or milliseconds <= TIME_MAX else None
         largest = max(ANSWER_BYTES_MAX, 2 * len(data))  # responses are stored for retries
         if data.startswith(CALL):
@@ -341,10 +354,11 @@ class ConsulReplica(Replica):
         return value
 
     def _next(self, index: int) -> int:
-        """Return the next change's index: the higher of `index` and the store's next index.
+        """Return the store index for the next change: at least the Raft log index `index`.
 
-        The store's index can be ahead of the log index for two reasons. One log entry may change
-        the store in several steps, and a snapshot from another cluster may contain higher indexes.
+        The result is also higher than the store's applied index. The store's index can be ahead of
+        the log index for two reasons. One log entry may change the store in several steps, and a
+        snapshot from another cluster may contain higher indexes.
         """
         return max(index, self.store.applied_index + 1)
 
@@ -368,7 +382,9 @@ class ConsulReplica(Replica):
 
 
 def _check_asked(call: Call, access: Access) -> None:
-    """Reject a call that has not checked any permission.
+    """Reject a call whose function has not checked any ACL permission.
+
+    This check guards against a missing permission check. The functions in `UNASKED` are exempt.
 
     Raises:
         ConsulError: The call should have checked a permission, but did not.
@@ -408,7 +424,7 @@ def answered(decide: Callable[[], Any]) -> bytes:
 
 
 def _rejection(error: Exception) -> bytes:
-    """Return the response for an exception; re-raise a `MemoryError`."""
+    """Encode an exception as a status code and an error message; re-raise a `MemoryError`."""
     if isinstance(error, MemoryError):
         raise error
     if isinstance(error, ConsulError):
@@ -417,7 +433,9 @@ def _rejection(error: Exception) -> bytes:
 
 
 def split_found(data: bytes) -> tuple[bytes, int]:
-    """Split the response to a read into the result, which stays encoded, and `Found.seen`.
+    """Split an encoded read response into its still encoded result and its applied index.
+
+    The applied index is the store's index at the time of the read (`Found.seen`).
 
     Raises:
         ConsulError: The response is a rejection.
@@ -442,7 +460,7 @@ def _whole(value: object) -> object:
 
 
 def read_answer(data: bytes) -> Any:
-    """Return the result in a response.
+    """Decode a server's response to a read or write, and return the result.
 
     Raises:
         ConsulError: The response is a rejection.

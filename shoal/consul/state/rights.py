@@ -22,10 +22,12 @@ from shoal.consul.state.tree import Record, path
 GLOBAL_MANAGEMENT: Final = "00000000-0000-0000-0000-000000000001"
 ANONYMOUS: Final = "00000000-0000-0000-0000-000000000002"
 
-#: The name under `changed/` whose index is updated whenever permissions may have changed.
+#: The name of the marker key under `changed/` that is rewritten whenever permissions may have
+#: changed.
 ACL: Final = "acl"
 
-#: The key with the index of the last ACL change, which every request reads.
+#: The store key whose `ModifyIndex` is the index of the last ACL change. Every request reads this
+#: key.
 _CHANGED: Final = path("changed", ACL)
 
 #: The maximum number of tokens whose permissions are cached.
@@ -59,11 +61,11 @@ class TokenAccess:
         return known
 
     def allows_all(self, prefix: str, level: Level) -> bool:
-        """Return whether a permission is granted on all keys with a prefix."""
+        """Return whether access at `level` is granted on all KV keys that start with `prefix`."""
         return self._authorizer.decide_prefix(prefix, level).allowed
 
     def may_name(self, key: str) -> bool:  # noqa: ARG002
-        """Return True; `Asked` protects the hidden keys."""
+        """Return True for every key; the `Asked` wrapper denies the keys of internal records."""
         return True
 
 
@@ -95,7 +97,7 @@ class Rights:
             self._settings = Reader(store, EVERYTHING, 0.0).record("settings", ACL) or {}
 
     def of(self, store: Store, secret: str, at: float) -> Access:
-        """Return the permissions of a token, given its secret.
+        """Return the permissions of the ACL token `secret` at the time `at` (seconds since 1970).
 
         Raises:
             ConsulError: The token is unknown or has expired.
@@ -115,7 +117,8 @@ class Rights:
 def resolve(state: Reader, secret: str) -> Found:
     """Return the rules of the token with the given secret, in the form that `access_from` reads.
 
-    The value is None if ACLs are disabled, or if the secret is that of the servers' internal token.
+    The value is None if ACLs are disabled, or if `secret` identifies the servers' internal token.
+    An empty `secret` selects the anonymous token.
 
     Raises:
         ConsulError: The token is unknown or has expired.
@@ -162,7 +165,7 @@ def _holds_here(datacenters: Iterable[str] | None, here: str) -> bool:
 
 
 def token_of(state: Reader, secret: str) -> Record | None:
-    """Return the token with a secret, or None."""
+    """Return the stored ACL token whose secret ID is `secret`, or None."""
     known = state.record("secrets", secret)
     return None if known is None else state.record("tokens", known["Accessor"])
 

@@ -1,8 +1,8 @@
 """Sessions: `/v1/session`.
 
 A Consul session consists of a `kvstore` session, which holds the locks and the TTL, and a record
-owned by that session. When the session ends, the record is deleted and the locks are released in
-one step.
+with the session's API fields, which the `kvstore` session owns. When the session ends, the record
+is deleted and the locks are released in one step.
 
 Source: Consul agent/consul/session_endpoint.go, agent/consul/state/session.go.
 """
@@ -32,7 +32,7 @@ _ALL: Final = path("sessions", "")
 
 
 def create(state: Draft, session: Record, ttl_min: int = 10 * SECOND) -> str:
-    """Create a session, and return its ID."""
+    """Create a session, and return its ID; `ttl_min` is the minimum TTL in nanoseconds."""
     node = session["Node"]
     if not node:
         raise ConsulError(500, "Must provide Node")
@@ -121,7 +121,10 @@ def _found(state: Reader, shown: list[Record]) -> Found:
 
 
 def _check_ttl(text: str, least: int) -> int:
-    """Return a session's TTL in nanoseconds."""
+    """Parse a session's TTL, and return nanoseconds, or 0 if the session has no TTL.
+
+    A TTL below `least` nanoseconds or above 24 hours is rejected.
+    """
     if not text:
         return 0
     try:
@@ -136,7 +139,10 @@ def _check_ttl(text: str, least: int) -> int:
 
 
 def _allow(state: Draft, ttl: int) -> None:
-    """Lower the store's minimum session TTL to `ttl`, if `ttl` is positive and below it."""
+    """Lower the store's minimum session TTL to `ttl` milliseconds, if the minimum is higher.
+
+    Do nothing if `ttl` is 0.
+    """
     config = state.store.config
     if 0 < ttl < config.session_ttl_min:
         state.apply(Configure(evolve(config, session_ttl_min=ttl)))

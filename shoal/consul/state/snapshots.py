@@ -1,7 +1,7 @@
 """Saving and restoring the whole state: `/v1/snapshot`.
 
 A snapshot is uploaded in parts, because a snapshot may be too large for one log entry. Every server
-joins the parts when the server applies the `restore` call.
+concatenates the parts when the server applies the `restore` call.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ def allowed(state: Reader) -> Found:
 
 
 def save(state: Reader) -> Found:
-    """Return an iterable of the state's chunks, which later writes to the state do not affect."""
+    """Return a snapshot of the state as an iterable of byte chunks.
+
+    Later writes do not affect the snapshot.
+    """
     need(state.access, "acl", "", WRITE)
     return Found(SnapshotWriter(state.store.view()), state.store.applied_index)
 
@@ -59,7 +62,7 @@ def staged(state: Reader) -> Found:
 
 
 def give_up(state: Draft, id_: str) -> None:
-    """Delete the stored parts of a snapshot."""
+    """Abort the snapshot upload `id_` by deleting its stored parts."""
     need(state.access, "acl", "", WRITE)
     for key, _ in state.items("restores", id_):
         state.delete("restores", id_, *key)

@@ -74,15 +74,18 @@ EMPTY: Final[Record] = {
 
 
 def establish(state: Draft, settings: Record, master: Record | None) -> str:
-    """Store the ACL settings when a leader is elected; return the servers' internal secret.
+    """Store the ACL settings after a leader election; return the servers' internal secret ID.
+
+    If ACLs are enabled, also create any missing built-in records: the global management policy, the
+    anonymous token and the configured management token.
 
     Args:
-        state: The state.
+        state: The write's view of the replicated state.
         settings: The ACL settings. `Secret` is a new secret for the servers' internal token, and is
             used only if no secret is stored yet. `CoverRecords` enables permission checks for each
             record, and is set once all servers support such checks. `Primary` names the primary
             datacenter.
-        master: The accessor and the secret of the configured management token, or None.
+        master: The `AccessorID` and `SecretID` of the configured management token, or None.
     """
     known = state.record("settings", ACL)
     if known is not None:
@@ -120,13 +123,13 @@ def bootstrap(state: Draft, accessor: str, secret: str, reset: int) -> Record:
     """Create the first management token; a second bootstrap is rejected unless `reset` allows it.
 
     Args:
-        state: The state.
-        accessor: The token's accessor.
-        secret: The token's secret.
-        reset: The index in the file `acl-bootstrap-reset`, which an operator writes to allow
-            another bootstrap; 0 if there is no file. The index is accepted only from a token with
-            ACL write permission, such as the servers' internal token, because any client could
-            guess the index.
+        state: The write's view of the replicated state.
+        accessor: The accessor ID of the new token.
+        secret: The secret ID of the new token.
+        reset: The reset index in the file `acl-bootstrap-reset`, which an operator writes to allow
+            another bootstrap; 0 if there is no file. The reset index must equal the index of the
+            previous bootstrap. The index is accepted only from a token with ACL write permission,
+            such as the servers' internal token, because any client could guess the index.
     """
     if primary := primary_of(state):
         raise denied(f"the first token is made in the primary datacenter, {primary}")
@@ -154,8 +157,8 @@ def create(state: Draft, token: Record, ttl: int, expires: float = 0.0) -> Recor
     """Create and return a token.
 
     Args:
-        state: The state.
-        token: The token's fields, with an accessor and a secret.
+        state: The write's view of the replicated state.
+        token: The token's fields, including `AccessorID` and `SecretID`.
         ttl: Nanoseconds after which the token expires; 0 for never.
         expires: The time at which the token expires, in seconds since 1970; 0 for none. Only one of
             `ttl` and `expires` may be set.
@@ -195,10 +198,10 @@ def _expiry(state: Draft, ttl: int, expires: float) -> float:
 
 
 def update(state: Draft, token: Record, expires: float = 0.0) -> Record:
-    """Replace the permissions of a token; return the token.
+    """Replace a token's description, policies, roles and identities; return the updated token.
 
     Args:
-        state: The state.
+        state: The write's view of the replicated state.
         token: The token's new fields.
         expires: The expiration time in the request, which must equal the token's stored expiration
             time; 0 if the request has none.
@@ -253,7 +256,7 @@ def delete(state: Draft, accessor: str) -> bool:
 
 
 def token(state: Reader, accessor: str) -> Found:
-    """Return a token, or None."""
+    """Return the ACL token with the accessor ID `accessor`, or None."""
     need(state.access, "acl", "", READ)
     check_id(accessor, "token")
     record = state.record("tokens", accessor)
@@ -306,7 +309,10 @@ def _rules(record: Record | None) -> Record:
 
 
 def _shown(state: Reader, record: Record | None) -> Record | None:
-    """Return a token, without its secret if the request may not write tokens."""
+    """Return a token in the response format, or None if `record` is None.
+
+    `SecretID` is redacted unless the request has ACL write permission.
+    """
     if record is None:
         return None
     shown = describe(state, record)
@@ -348,7 +354,10 @@ def _linked(state: Reader, token: Record) -> Record:
 
 
 def put_token(state: Draft, token: Record) -> None:
-    """Write a token, which must have all fields of `EMPTY`; `AuthMethod` is optional."""
+    """Store an ACL token, and index the token by its secret ID.
+
+    `token` must have all the fields in `EMPTY`, and may have `AuthMethod`.
+    """
     kept = {name: token[name] for name in EMPTY}
     if token.get("AuthMethod"):
         kept["AuthMethod"] = token["AuthMethod"]

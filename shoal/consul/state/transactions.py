@@ -1,6 +1,7 @@
 """Atomic transactions on keys, nodes, services and checks: `/v1/txn`.
 
-Key operations are executed by `kvstore`, in the same step as the changes to other records.
+`kvstore` executes the KV operations in the same store transaction as the changes to nodes, services
+and checks.
 
 Source: Consul agent/consul/txn_endpoint.go, agent/consul/state/txn.go.
 """
@@ -28,7 +29,7 @@ from shoal.consul.state.tree import Record
 #: An operation with its kind, such as ["KV", {"Verb": "set", "Key": ...}].
 Step: TypeAlias = "Sequence[Any]"
 
-#: The results, and the errors with the indexes of their operations.
+#: A transaction's results and errors. Each error contains the position of its operation.
 Outcome: TypeAlias = "tuple[Iterable[Record], list[Record]]"
 
 #: The result of an operation: either a record in the response format, or a stored row that `_shown`
@@ -41,8 +42,8 @@ KV_VERBS: Final = (
     *_KV_WRITES,
     *("get", "get-tree", "check-index", "check-session", "check-not-exists"),
 )
-#: A check operation that always fails. The check is appended to a transaction that already has an
-#: error. The key operations then change nothing, but still report their own errors.
+#: A `kvstore` condition that always fails. The condition is appended to a transaction that already
+#: has an error. The KV operations then change nothing, but still report their own errors.
 _NEVER: Final = Check("\0never")
 
 
@@ -63,7 +64,7 @@ def read(state: Reader, steps: list[Step]) -> Found:
 
 
 def run(state: Draft, steps: list[Step]) -> Outcome:
-    """Run a transaction."""
+    """Execute a transaction that contains writes; return its results and its errors."""
     return _run(state, steps)
 
 
@@ -102,7 +103,10 @@ def _run_keys(
     results: dict[int, Sequence[_Result]],
     errors: dict[int, str],
 ) -> None:
-    """Run the key operations, and commit them atomically with the draft's pending changes."""
+    """Run a transaction's KV operations, and add their outcomes to `results` or `errors`.
+
+    If `state` is a `Draft`, its pending changes are committed atomically with the KV operations.
+    """
     commands: list[Operation] = [operation(op) for op in keys.values()]
     if errors:
         commands.append(_NEVER)
@@ -174,7 +178,8 @@ def _describe(pair: KVPair) -> Record:
 def _refused_before(state: Reader, steps: list[Step]) -> dict[int, str]:
     """Return the errors that are detected before a transaction runs, by operation number.
 
-    An operation fails at this stage if it lacks a name or a permission, or if a lock delay applies.
+    An operation fails at this stage if it lacks a key or name, has an invalid ID or address, lacks
+    a permission, or locks a key that is under a lock delay.
     """
     errors = {}
     for place, (kind, what) in enumerate(steps):

@@ -1,4 +1,4 @@
-r"""The keys of Consul's own records: hidden keys, in the same tree as the users' keys.
+r"""The layout of internal records: hidden keys in the same store as the keys of the KV API.
 
     \0consul/nodes/NAME             one key per record, grouped by table
     \0consul/services/NODE/ID
@@ -6,8 +6,9 @@ r"""The keys of Consul's own records: hidden keys, in the same tree as the users
     \0consul/changed/service/NAME   rewritten whenever the health of the service may have changed
 
 A record's `CreateIndex` and `ModifyIndex` are the indexes of the record's key. Writing an identical
-record changes nothing. The index of a key under `changed` is the index of the table or service. A
-blocking query watches only keys under `changed`, regardless of how many records the query reads.
+record changes nothing. The `ModifyIndex` of a key under `changed` is the index of the last change
+to that table or service. A blocking query on the catalog watches only keys under `changed`,
+regardless of how many records the query reads.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ def table_of(key: str) -> str:
 
 
 def escape(name: str) -> str:
-    """Return a name as a key component, with its slashes escaped."""
+    """Percent-encode "%", "/" and NUL in `name`, for use as one component of a store key."""
     return name.replace("%", "%25").replace("/", "%2F").replace("\0", "%00")
 
 

@@ -13,10 +13,10 @@ BYTES: Final = "surrogateescape"
 
 
 class Lookup(NamedTuple):
-    """A piece of data that a template uses.
+    """Identifies data that a template reads from Consul, such as one KV key or one service.
 
     Attributes:
-        kind: The kind of data, which is a key of `KINDS`.
+        kind: The kind of data: "datacenters", "key", "nodes", "service", "services" or "tree".
         name: The key, prefix or service to look up, optionally followed by `@DATACENTER`. Kinds
             that list all nodes, services or datacenters need no name.
     """
@@ -52,7 +52,7 @@ class Pair:
 
 @define
 class Node:
-    """A node."""
+    """A catalog node, as templates see it."""
 
     name: str
     address: str
@@ -74,7 +74,7 @@ class Request(NamedTuple):
 
 
 def request_for(lookup: Lookup) -> Request:
-    """Return the request for a piece of data."""
+    """Return the HTTP request that fetches the data for `lookup`."""
     name, _, datacenter = lookup.name.partition("@")
     options = {"dc": datacenter} if datacenter else {}
     return KINDS[lookup.kind](name, options)

@@ -28,9 +28,9 @@ class Rendered:
 
     Attributes:
         text: The rendered text, which is complete only if `missing` is empty.
-        used: The lookups that the template used.
-        missing: The lookups in `used` whose data has not been fetched yet, or whose key does not
-            exist.
+        used: The Consul data, such as KV keys and services, that the template read.
+        missing: The lookups in `used` whose data has not been fetched yet, or whose KV key does not
+            exist and has no default value.
     """
 
     text: str
@@ -91,7 +91,7 @@ class Template:
 
         Args:
             known: The data fetched so far, by lookup.
-            environment: The variables for the function `env`.
+            environment: The environment variables that the template function `env` reads.
 
         Raises:
             TemplateFault: Rendering fails although no data is missing.

@@ -28,7 +28,7 @@ _PAUSES: Final = (0.25, 0.5, 1, 2, 5, 10, 30)
 
 @frozen
 class Job:
-    """A file to write.
+    """A template file, the file to render it to, and the command to run after each change.
 
     Attributes:
         source: The template's file.
@@ -85,8 +85,8 @@ class Runner:
 
         Args:
             once: Whether to stop after each file has been written once.
-            report: Called with the names of the missing data that the runner is waiting
-                for.
+            report: Called with a comma-separated list of the missing KV keys that the runner is
+                waiting for.
 
         Returns:
             Only with `once`: the exit code of a command that failed, or 0 if no command failed.
@@ -149,7 +149,7 @@ class Runner:
                 return
 
     def _watch(self, used: frozenset[Lookup]) -> None:
-        """Start requests for the data that templates use, and stop all other requests."""
+        """Start a watcher thread for each new lookup in `used`, and stop watching other lookups."""
         with self._news:
             for lookup in self._watched - used:
                 self._watched.discard(lookup)
@@ -197,9 +197,10 @@ def _load(source: Path) -> Template:
 
 
 def _write(job: Job, text: str) -> int:
-    """Write `text` to the job's target, run the job's command, and return the exit code.
+    """Write `text` to the job's target file, run the job's command, and return its exit code.
 
-    If the file already has that content, do nothing and return 0.
+    If the file already contains `text`, do nothing and return 0. If the job has no target file,
+    print `text` and return 0.
     """
     data = text.encode(errors=BYTES)
     if job.target is None:

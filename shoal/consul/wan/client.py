@@ -1,8 +1,9 @@
 """A client agent's access to other datacenters, relayed by the servers of the local datacenter.
 
-The client agent opens its Raft client session in the remote datacenter, and the relay only forwards
-messages. A write is therefore executed at most once, even if the agent retries after a lost
-message. Servers discover each other through the WAN pool; see `pool`.
+The client agent opens its Raft client session, which deduplicates retried writes, in the remote
+datacenter. The local server only forwards messages. A write is therefore executed at most once,
+even if the agent retries after a lost message. Servers discover each other through the WAN pool;
+see `pool`.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ class WanClient:
 
     Args:
         settings: The agent's settings.
-        node: The agent's node.
+        node: The agent's cluster node, which sends requests to the local servers.
 
     Attributes:
         datacenters: The names of the datacenters with a live server, nearest first.
@@ -57,11 +58,11 @@ class WanClient:
             self._coordinates = {name: coordinate for name, *_, coordinate in peers}
 
     def coordinate(self, name: str) -> dict[str, object]:
-        """Return a server's coordinate, given its name in the WAN pool; {} if unknown."""
+        """Return the network coordinate of the WAN member `name` (`NODE.DC`); {} if unknown."""
         return self._coordinates.get(name, {})
 
     def requests(self, datacenter: str) -> StoreClient:
-        """Return the object that sends requests to the servers of a datacenter."""
+        """Return the client that sends requests to the servers of `datacenter`, via a relay."""
         if datacenter not in self._requests:
             self._requests[datacenter] = _DistantRequests(
                 self, datacenter, self._node.name, self._patience
@@ -82,7 +83,7 @@ class WanClient:
             raise Refused(answer.reason)
 
     async def pass_on(self, *asked: object) -> Answer:
-        """Send a request to the relay of a server in the local datacenter, without retrying.
+        """Send the request `asked` to a local server for relaying, without retrying.
 
         Raises:
             ConnectionError: No response arrived. The server may or may not have executed the
@@ -91,7 +92,7 @@ class WanClient:
         return await self._node.requests.send_once(RequestKind.RELAY, msgpack.packb(asked))
 
     async def close(self) -> None:
-        """Stop all pending requests."""
+        """Close the clients for remote datacenters, which aborts their pending requests."""
         for requests in self._requests.values():
             await requests.close()
 

@@ -1,4 +1,4 @@
-"""The datacenters that this agent can reach: their servers, distances and states."""
+"""Finds the datacenters that this agent can reach, and sends requests to their servers."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _NO_PATH: Final = "No path to datacenter"
 
 
 class Elsewhere:
-    """Another datacenter, as the `Place` for a `StateClient`.
+    """A remote datacenter as the destination of a `StateClient`'s reads and writes.
 
     Args:
         requests: Sends requests to that datacenter's servers.
@@ -36,7 +36,7 @@ class Elsewhere:
         self.requests = requests
 
     def contact(self) -> tuple[int, bool]:
-        """Return `(0, True)`, which means "no delay since leader contact, and a leader is known".
+        """Return `(0, True)`: 0 ms since the last leader contact, and a leader is known.
 
         The servers of the remote datacenter check for a leader themselves.
         """
@@ -44,9 +44,10 @@ class Elsewhere:
 
 
 async def access_by(link: StateClient, token: str) -> Access:
-    """Return a token's permissions in the datacenter of `link`.
+    """Return the permissions of the ACL token `token` in the datacenter that `link` reads from.
 
-    Permissions can differ between datacenters, because a policy may be limited to some of them.
+    Permissions can differ between datacenters, because a policy may be limited to certain
+    datacenters.
 
     Raises:
         ConsulError: The token is unknown in that datacenter, or no server responds.
@@ -56,11 +57,11 @@ async def access_by(link: StateClient, token: str) -> Access:
 
 
 class Datacenters:
-    """The known datacenters.
+    """An agent's access to the local datacenter and to all remote datacenters that it knows.
 
     Args:
         settings: The agent's settings.
-        node: The agent's node, in its own datacenter.
+        node: The agent's cluster node in the local datacenter.
         link: The client for the local datacenter's state.
         pool: The WAN pool on a server, or the `WanClient` on a client agent; None if WAN gossip is
             disabled.
@@ -90,7 +91,9 @@ class Datacenters:
         return name in {"", self._settings.datacenter}
 
     async def link(self, name: str) -> StateClient:
-        """Return the client for the state of a datacenter; "" is the local datacenter.
+        """Return the client that reads and writes the state of the datacenter `name`.
+
+        "" means the local datacenter.
 
         Raises:
             ConsulError: The datacenter is unreachable.
@@ -111,7 +114,7 @@ class Datacenters:
             raise ConsulError(500, _NO_PATH)
 
     async def join(self, address: str) -> None:
-        """Join a server of another datacenter.
+        """Join the WAN gossip pool through the server at `address`.
 
         Raises:
             ConsulError: The other server is unreachable, or this agent is not a server.
@@ -125,7 +128,7 @@ class Datacenters:
                 raise ConsulError(500, reason) from None
 
     async def access(self, token: str, name: str) -> Access:
-        """Return the permissions of a token in another datacenter.
+        """Return the permissions of the ACL token `token` in the datacenter `name`.
 
         Raises:
             ConsulError: The token is unknown in that datacenter, or the datacenter is
@@ -134,10 +137,11 @@ class Datacenters:
         return await access_by(await self.link(name), token)
 
     async def fire(self, token: str, name: str, event: str, payload: bytes) -> None:
-        """Fire an event in another datacenter.
+        """Fire the user event named `event` in the remote datacenter `name`.
 
         Raises:
-            ConsulError: The event is too large.
+            ConsulError: The event is too large, the token lacks permission, or no server was
+                reached.
         """
         assert self._pool is not None, "sending an event to another datacenter requires a WAN pool"
         try:
@@ -155,8 +159,8 @@ class Datacenters:
         """Execute a prepared query in its failover datacenters, until one datacenter has results.
 
         Args:
-            token: The secret of the token to use.
-            query: The query.
+            token: The secret ID of the ACL token to use.
+            query: The prepared query.
             origin: The datacenter in which the query found no instances; "" for the local
                 datacenter.
 
@@ -186,9 +190,10 @@ class Datacenters:
     async def gossip_keys(
         self, token: str, change: KeyChange | None, key: bytes, *, everywhere: bool
     ) -> list[PoolAnswered]:
-        """Change a gossip key, or list the keys if `change` is None.
+        """Install, activate or remove a gossip encryption key; list keys if `change` is None.
 
-        The operation covers all pools with `everywhere`, and otherwise only the local LAN pool.
+        If `everywhere` is true, the operation covers the WAN pool and the LAN pools of all
+        datacenters. Otherwise the operation covers only the local LAN pool.
 
         Raises:
             ConsulError: A datacenter does not respond.
@@ -206,11 +211,11 @@ class Datacenters:
         return [describe(peer) for peer in peers]
 
     def statistics(self) -> dict[str, str]:
-        """Return the pool's statistics as in `serf info`; {} if this agent is not in the pool."""
+        """Return the WAN pool's statistics as in `serf info`; {} if this agent is not a member."""
         return self._pool.statistics() if isinstance(self._pool, WanPool) else {}
 
     def peers(self, name: str) -> list[tuple[str, Any]]:
-        """Return the known members of a datacenter, each with its node name.
+        """Return `(node name, peer)` for each known gossip member of the datacenter `name`.
 
         For a remote datacenter, only the servers are known.
         """
@@ -223,7 +228,7 @@ class Datacenters:
         ]
 
     async def coordinates(self) -> list[dict[str, Any]]:
-        """Return the coordinates of the servers of each datacenter."""
+        """Return the WAN network coordinates of the servers, grouped by datacenter."""
         if self._pool is None:
             return []
         found = []

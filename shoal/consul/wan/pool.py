@@ -1,8 +1,7 @@
 """The WAN pool of all datacenters' servers, and the clients for requests to other datacenters.
 
-Every server is a member under the name `NODE.DATACENTER`, and announces its server port to
-the pool. A request for another datacenter therefore goes directly to one of that
-datacenter's servers.
+Every server is a member under the name `NODE.DATACENTER`, and announces its RPC port in its gossip
+tags. A request for another datacenter therefore goes directly to one of that datacenter's servers.
 """
 
 from __future__ import annotations
@@ -32,7 +31,8 @@ LOGGER = logging.getLogger("shoal.consul.wan")
 #: The default WAN gossip port.
 WAN_PORT: Final = 8302
 
-#: The prefix of events for one datacenter; the datacenter's name follows the prefix.
+#: The name prefix of the WAN user events that carry an event to one datacenter. The target
+#: datacenter's name follows the prefix.
 EVENT: Final = "shoal:event:"
 
 #: The interval in seconds between checks for local servers that are not in the WAN pool.
@@ -44,7 +44,7 @@ class WanPool:
 
     Args:
         settings: The agent's settings.
-        id_: The node's id.
+        id_: This server's node ID.
     """
 
     def __init__(self, settings: Settings, id_: str) -> None:
@@ -67,7 +67,7 @@ class WanPool:
         self._requests: dict[str, StoreClient] = {}
 
     async def start(self) -> int:
-        """Join the pool; return the local port.
+        """Start WAN gossip, and return the port that the gossip sockets are bound to.
 
         Raises:
             CannotStart: The port is in use.
@@ -76,7 +76,7 @@ class WanPool:
         return int(self._member.address[1])
 
     async def attach(self, node: ConsulNode) -> None:
-        """Announce the server port of `node` in this member's WAN gossip tags."""
+        """Announce the RPC port of the local server `node` in the WAN gossip tags."""
         own = next(peer for peer in node.known if peer.name == node.name)
         server = parse_server(own.tags.get(TAG, ""))
         assert server is not None, "only servers may join the WAN pool"
@@ -84,7 +84,7 @@ class WanPool:
         await self._member.set_tags(self._tags | {"port": own.tags["port"], TAG: tag})
 
     async def close(self) -> None:
-        """Disconnect without leaving the pool, so that the server stays a member on restart."""
+        """Stop WAN gossip without leaving the pool, so that the server stays a member."""
         for requests in self._requests.values():
             await requests.close()
         await self._member.close()
@@ -92,11 +92,11 @@ class WanPool:
     # --- the members
 
     def keys(self) -> tuple[bytes, ...]:
-        """Return the keys of this pool, the primary first."""
+        """Return the WAN pool's gossip encryption keys, with the primary key first."""
         return self._member.machine.keys
 
     async def refresh(self) -> None:
-        """Do nothing: gossip keeps the members up to date."""
+        """Do nothing, because gossip keeps the WAN member list up to date."""
 
     @property
     def peers(self) -> tuple[Peer, ...]:
@@ -121,7 +121,7 @@ class WanPool:
             return 1e9
 
     def coordinate(self, name: str) -> dict[str, object]:
-        """Return a server's coordinate, given its name in the WAN pool; {} if unknown."""
+        """Return the network coordinate of the WAN member `name` (`NODE.DC`); {} if unknown."""
         known = self._member.machine.coordinates
         found = known.own if name == self._member.name else known.of(name)
         return {} if found is None else dict(found.to_json())
@@ -133,7 +133,7 @@ class WanPool:
     # --- requests to other datacenters
 
     def requests(self, datacenter: str) -> StoreClient:
-        """Return the object that sends requests to the servers of a datacenter."""
+        """Return the client that sends requests directly to the servers of `datacenter`."""
         if datacenter not in self._requests:
             self._requests[datacenter] = StoreClient(
                 self._member.name,
@@ -149,7 +149,7 @@ class WanPool:
         return known_servers(peer for peer in self.peers if peer.tags.get("dc") == datacenter)
 
     async def join(self, address: str) -> None:
-        """Join a server of another datacenter.
+        """Join the WAN gossip pool through the server at `address`.
 
         Raises:
             CannotJoin: The other server is unreachable.
@@ -160,7 +160,7 @@ class WanPool:
         return seed(address, self._host, self._settings.serf_wan_port, WAN_PORT)
 
     async def fire(self, datacenter: str, event: bytes) -> None:
-        """Fire an event in another datacenter.
+        """Broadcast a user event in the WAN pool, for the leader of `datacenter` to fire locally.
 
         Raises:
             Refused: The event is too large.
@@ -168,13 +168,17 @@ class WanPool:
         await self._member.fire(EVENT + datacenter, event)
 
     async def gossip_keys(self, change: KeyChange | None, key: bytes) -> KeysAnswered:
-        """Request that all members change a key, or list their keys if `change` is None."""
+        """Request that all WAN members apply `change` with `key` to their gossip keyrings.
+
+        If `change` is None, request the members' installed keys instead.
+        """
         return await self._member.gossip_keys(change, key)
 
     async def events(self, node: ConsulNode, prefix: str) -> None:
         """Receive events for this datacenter from the WAN pool, until cancelled.
 
-        If `node` is the leader, fire each event in the LAN pool, with `prefix` before the name.
+        If `node` is the leader, fire each event in the LAN pool, with `prefix` prepended to the
+        event's name.
         """
         async for event in self._member.events():
             home = EVENT + self._settings.datacenter
@@ -184,7 +188,10 @@ class WanPool:
                     await node.fire(prefix + name.decode(errors="replace"), payload)
 
     async def look(self, node: ConsulNode) -> None:
-        """Periodically join any local server that is missing from the WAN pool, until cancelled."""
+        """Periodically join the local datacenter's servers that are missing from the WAN pool.
+
+        Run until cancelled.
+        """
         while True:
             there = {peer.name for peer in self.peers if peer.status is Status.ALIVE}
             for peer in node.known:

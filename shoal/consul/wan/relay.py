@@ -1,4 +1,7 @@
-"""A server's relay for client agents, which cannot reach other datacenters; see `client`."""
+"""Forwards client agents' requests to other datacenters, which only servers can reach.
+
+The module `client` implements the client agent's side.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ _DENIED: Final = answers.Refused("Permission denied")
 
 @frozen
 class Relay:
-    """The relay of one server.
+    """The handler with which one server forwards client agents' requests to other datacenters.
 
     Attributes:
         home: The server's datacenter.
@@ -81,7 +84,7 @@ class Relay:
         return replica.enforces_acls() and access.allows(resource, name, level)
 
     def _describe(self) -> bytes:
-        """Return the datacenters and the servers of the pool, with their coordinates."""
+        """Encode the datacenter names and the WAN pool's servers, with their coordinates."""
         peers = [
             (
                 peer.name,
@@ -102,7 +105,7 @@ class Relay:
             return Retry(str(error))
 
     async def _fire(self, token: str, datacenter: str, event: bytes) -> Answer:
-        """Fire an event in another datacenter."""
+        """Fire a user event in `datacenter`, if `token` has permission for the event there."""
         name = event.partition(b"\0")[0].decode(errors="replace")
         try:
             link = StateClient(Elsewhere(self.pool.requests(datacenter)))
@@ -116,7 +119,11 @@ class Relay:
     async def _change_keys(
         self, token: str, change: KeyChange | None, key: bytes, pool: WanPool | None
     ) -> Answer:
-        """Request that members change a key, or list their keys if `change` is None."""
+        """Apply `change` to the members' gossip keyrings, or list the keys if `change` is None.
+
+        The ACL token `token` needs the `keyring` permission. If `pool` is None, only the local LAN
+        pool is covered.
+        """
         if not self._may(token, "keyring", "", READ if change is None else WRITE):
             return _DENIED
         try:

@@ -29,12 +29,12 @@ class ReplaceableContext(ssl.SSLContext):
     current: ssl.SSLContext
 
     def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
-        """Start TLS for a connection (asyncio calls this)."""
+        """Start TLS for a new connection with the context `current` (asyncio calls this)."""
         return self.current.wrap_bio(*args, **options)
 
 
 def https_context(settings: Settings) -> ssl.SSLContext:
-    """Return the context for HTTPS.
+    """Return the TLS context for the HTTPS listener, built from the agent's settings.
 
     Raises:
         ConfigurationError: A file is missing or invalid, or a cipher suite is unknown.
@@ -59,7 +59,7 @@ def https_context(settings: Settings) -> ssl.SSLContext:
 
 
 def load_files(context: ssl.SSLContext, settings: Settings) -> None:
-    """Load the certificate, its key and the CAs.
+    """Load the agent's certificate, its private key and the CA certificates into `context`.
 
     Raises:
         ConfigurationError: A file is missing, or is not a certificate or key.

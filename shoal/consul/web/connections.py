@@ -83,8 +83,8 @@ class ConnectionLimiter:
     """Tracks connections with no request in flight, and closes the oldest to enforce limits.
 
     Args:
-        room: Returns the number of additional connections allowed; negative if connections must be
-            closed.
+        room: Returns how many more connections the server may accept. A negative number is the
+            count of connections that must be closed.
 
     Attributes:
         silent: Maps each connection with incomplete request headers to the time at which the wait
@@ -114,7 +114,7 @@ class ConnectionLimiter:
         self.idle.pop(connection, None)
 
     def answered(self, connection: _Connection) -> None:
-        """Record that a response was sent."""
+        """Mark a connection as idle, because the response to its request has been sent."""
         if connection.transport is not None:
             self.idle[connection] = self._loop.time()
 
@@ -123,7 +123,7 @@ class ConnectionLimiter:
         connection.force_close()
 
     def _expire(self) -> None:
-        """Close the connections that have timed out, and schedule the next check."""
+        """Close connections whose request headers have timed out, and schedule the next check."""
         self._timer = None
         while self.silent:
             connection, since = next(iter(self.silent.items()))
@@ -138,7 +138,10 @@ class ConnectionLimiter:
         )
 
     def _oldest_surplus(self) -> list[tuple[_Connection, float]]:
-        """Return the connections that must be closed to get back within the limits."""
+        """Return the oldest connections that must be closed to satisfy the connection limits.
+
+        Each connection is paired with the time at which it became idle or began its headers.
+        """
         surplus = max(0, len(self.silent) - SILENT_MAX)
         oldest = [*islice(self.silent.items(), surplus)]
         if (needed := -self._room() - surplus) > 0:
@@ -151,7 +154,8 @@ class LimitedServer(web.Server):
     """A server that limits the number of connections, per client and in total.
 
     Args:
-        limit: Returns the maximum concurrent connections of one client; 0 for no limit.
+        limit: Returns the maximum number of concurrent connections per client IP address; 0 for no
+            limit.
         handler: Handles requests.
         options: See `aiohttp.web.Server`.
     """
@@ -170,7 +174,7 @@ class LimitedServer(web.Server):
         return connection
 
     def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
-        """Count a new connection; if its client is over the limit, send 429 and close it."""
+        """Count a new connection; send 429 and close it if its IP address exceeds the limit."""
         super().connection_made(handler, transport)
         host = self._hosts[handler] = str((transport.get_extra_info("peername") or ("",))[0])
         self._count[host] += 1
@@ -195,7 +199,11 @@ class LimitedServer(web.Server):
 
 
 def connections_max() -> int:
-    """Return the maximum number of connections, reserving file descriptors for the agent."""
+    """Return the maximum number of HTTP connections.
+
+    The maximum is the process's file descriptor limit, minus a reserve for the agent's other files
+    and sockets.
+    """
     files = files_max()
     return files - files_reserved(files)
 

@@ -9,7 +9,7 @@ from attrs import frozen
 from shoal.consul.errors import ConsulError
 from shoal.consul.state.reader import Found
 
-#: The headers of a rejected read, except on the paths of `_SILENT`.
+#: The headers of the error response to a read, except on the paths in `_SILENT`.
 REFUSED: Final = {
     "X-Consul-Index": "1",
     "X-Consul-KnownLeader": "false",
@@ -39,12 +39,12 @@ class Reply:
     """The result of a read, with the consistency information for the response headers.
 
     Attributes:
-        found: The result.
+        found: The value that was read, with its index.
         consistency: "leader", "consistent" or "stale".
         last_contact: Milliseconds since the responding server's last contact with the
             leader.
         knows_leader: Whether the responding server knows a leader.
-        version: For a cached read, the version of the state that was read.
+        version: For a cacheable read, a value that changes whenever the result may have changed.
     """
 
     found: Found
@@ -60,7 +60,7 @@ class Reply:
 
     @property
     def headers(self) -> dict[str, str]:
-        """The headers that report the index and the last leader contact."""
+        """The headers `X-Consul-Index`, `X-Consul-KnownLeader` and `X-Consul-LastContact`."""
         return {
             "X-Consul-Index": str(self.found.index or 1),
             "X-Consul-KnownLeader": "true" if self.knows_leader else "false",

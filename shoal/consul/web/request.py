@@ -34,12 +34,12 @@ class BadQuery(ValueError):
 
 @frozen(kw_only=True)
 class Reading:
-    """The options of a read.
+    """The consistency mode and the blocking-query parameters of a read request.
 
     Attributes:
         consistency: "leader", "consistent" or "stale".
-        index: The index of an earlier response. The read blocks until the result's index is higher,
-            for at most `wait` seconds. With 0, the read returns immediately.
+        index: The `X-Consul-Index` of an earlier response. The read blocks until the result's index
+            is higher, for at most `wait` seconds. With 0, the read returns immediately.
         wait: The maximum time to wait, in seconds.
         max_stale: The maximum time in seconds since the server's last leader contact for a stale
             read; None for no limit.
@@ -60,8 +60,10 @@ class Checks:
     """Tracks whether any permission has been checked for a request.
 
     Attributes:
-        by_state: Whether a function of `state` was called; those functions check each record.
-        rights: The permission objects handed to endpoints for their own checks.
+        by_state: Whether a read or write function of the `state` package was called. Those
+            functions check permissions themselves.
+        rights: The permission objects that endpoints have obtained. Each object records whether the
+            endpoint used the object to check a permission.
     """
 
     by_state: bool = False
@@ -80,15 +82,17 @@ class Checks:
 
 @frozen(kw_only=True)
 class Request:
-    """One request.
+    """An HTTP request to the Consul API.
 
     Attributes:
         method: The HTTP method, such as "GET".
-        path: The path, decoded.
+        path: The URL path, with percent-encoding decoded.
         options: Maps the name of each query parameter to its values, in order.
-        headers: The headers; the server's mapping ignores the case of names.
+        headers: The request headers. For requests from the HTTP server, header names are
+            case-insensitive.
         body: The body.
-        route: The part of the path that selects the endpoint. The rest of the path is the argument.
+        route: The registered path pattern that matched, such as "/v1/kv/". The rest of the path is
+            the endpoint's argument, such as a key.
         checks: Tracks whether the request's permissions have been checked.
     """
 
@@ -104,15 +108,20 @@ class Request:
 
     @property
     def rest(self) -> str:
-        """The argument in the path: the part after the route, or the part that matches its `*`."""
+        """The endpoint's argument in the URL path, such as the key in `/v1/kv/KEY`.
+
+        The argument is the part of the path after `route`, or the part that matches the `*` in
+        `route`.
+        """
         before, _, behind = self.route.partition("*")
         return self.path[len(before) : len(self.path) - len(behind)]
 
     def named(self, complaint: str) -> str:
-        """Return the argument in the path.
+        """Return the endpoint's argument in the URL path, such as a key or a service name.
 
         Raises:
-            ConsulError: The argument is empty.
+            ConsulError: The argument is empty. The error has status 400 and the message
+                `complaint`.
         """
         return self.rest or refuse(400, complaint)
 
@@ -159,7 +168,10 @@ class Request:
         return self.get("dc")
 
     def at(self, datacenter: str) -> Request:
-        """Return a copy of the request for `datacenter`; return the request itself for ""."""
+        """Return a copy of the request with `?dc=` set to `datacenter`.
+
+        If `datacenter` is "", return the request unchanged.
+        """
         return evolve(self, options={**self.options, "dc": [datacenter]}) if datacenter else self
 
     def by(self, token: str) -> Request:
@@ -167,7 +179,7 @@ class Request:
         return evolve(self, options={**self.options, "token": [token]})
 
     def reading(self) -> Reading:
-        """Return the options of a read.
+        """Parse the query parameters for consistency and blocking, such as `stale` and `index`.
 
         Raises:
             ConsulError: An option is invalid, or two options conflict.
@@ -201,7 +213,7 @@ class Request:
     # --- the body
 
     def decode(self, shape: Shape, complaint: str = "Request decode failed: ") -> dict[str, Any]:
-        """Return the body as a record.
+        """Decode the JSON body according to the schema `shape`, and return the fields as a dict.
 
         Raises:
             ConsulError: The body is not JSON that fits `shape`. The message begins with
@@ -216,10 +228,11 @@ class Request:
 def check_namespace(request: Request) -> None:
     """Reject a request that names a namespace, because Shoal does not support namespaces.
 
-    Ignoring the namespace would make the request apply to the whole state.
+    If the namespace were ignored, a request meant for one namespace would apply to all data.
 
     Raises:
-        ConsulError: The request names a namespace, and its path matches `_SPACED`.
+        ConsulError: The request names a namespace, and Consul supports namespaces on the request's
+            path.
     """
     if request.headers.get("x-consul-namespace"):
         where = 'header: "X-Consul-Namespace"'
@@ -232,7 +245,7 @@ def check_namespace(request: Request) -> None:
 
 
 def refuse(status: int, text: str) -> NoReturn:
-    """Reject a request."""
+    """Reject the current request by raising `ConsulError` with an HTTP status and a message."""
     raise ConsulError(status, text)
 
 

@@ -17,17 +17,18 @@ from shoal.consul.state.reader import Shown
 JSON: Final = "application/json"
 PLAIN: Final = "text/plain; charset=utf-8"
 
-#: The number of records that are encoded in one step. A step takes less than a millisecond.
+#: The number of records that are encoded as JSON in one event-loop iteration, which takes less than
+#: a millisecond.
 LONG: Final = 64
 
 
 @frozen(kw_only=True)
 class Response:
-    """One response.
+    """An HTTP response that an endpoint returns.
 
     Attributes:
         status: The HTTP status code.
-        headers: Headers in addition to the common ones.
+        headers: Headers to send in addition to the headers that the server adds to every response.
         value: The body as a value, which is sent as JSON if `body` and `stream` are None.
         body: The body as bytes; b"" for an empty one.
         kind: The `Content-Type` of `body`.
@@ -77,9 +78,9 @@ def write_json(value: Any, *, pretty: bool = False) -> bytes:
 
 
 def is_long(value: Any) -> bool:
-    """Return whether a list or object has more than `LONG` items.
+    """Return whether a list or dict has more than `LONG` items, and so is encoded in pieces.
 
-    An object also counts as long if any of its values is long.
+    A dict also counts as long if any of its values is long.
     """
     if isinstance(value, dict | list | Shown) and len(value) > LONG:
         return True
@@ -108,9 +109,9 @@ def json_pieces(value: Any, *, pretty: bool = False) -> Iterator[bytes]:
 
 
 def _members(value: dict[str, Any], *, pretty: bool) -> Iterator[bytes]:
-    """Yield the JSON encoding of an object in pieces, one member at a time.
+    """Yield the JSON encoding of a dict in pieces, one key-value pair at a time.
 
-    A member whose value is long (see `is_long`) is split into further pieces.
+    A value with more than `LONG` items is split into further pieces.
     """
     before = b"{"
     for name, member in value.items():
@@ -134,11 +135,12 @@ def compressed(pieces: Iterable[bytes]) -> Iterator[bytes]:
 
 
 async def in_turns(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
-    """Yield pieces, producing each in a separate event-loop iteration.
+    """Yield the non-empty items of `pieces`, and let the event loop run after each item.
 
     The whole agent shares one event loop, so long operations are split into pieces. Gossip probes,
-    Raft heartbeats and other requests are handled between the pieces. A separate thread would delay
-    that work more, because the event loop would wait 5 ms for the GIL after each system call.
+    Raft heartbeats and other requests are handled between the pieces. Producing the pieces in a
+    separate thread would delay those tasks more, because the event loop would wait 5 ms for the GIL
+    after each system call.
     """
     for piece in pieces:
         if piece:

@@ -1,8 +1,8 @@
 """Caches the JSON bodies of reads, so that an unchanged result is built and encoded only once.
 
 A cached read differs from an uncached read only in the last step. The consistency check, the token
-check and the wait of a blocking query all run first. The cached body is then used if the state
-still has the version from which the body was read: see `ConsulReplica.version`.
+check and the wait of a blocking query all run first. The cached body is then used if the replicated
+state has not changed since the body was built; see `ConsulReplica.version`.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ class JsonBody:
         pretty: Whether the JSON is indented.
 
     Attributes:
-        data: The whole body. For a long list, `data` is None until `encode` has returned. If such a
-            body is larger than `cache.RESULT_MAX`, `data` stays None and the caller must use
-            `pieces`.
+        data: The whole encoded body. For a value with more than `response.LONG` items, `data` is
+            None until `encode` has returned. If the body of such a value is larger than
+            `cache.RESULT_MAX`, `data` stays None and the caller must use `pieces`.
         gzipped: The gzip-compressed `data`; None until a response needs the compressed form.
     """
 
@@ -64,12 +64,15 @@ class JsonBody:
         return self._is_true
 
     async def encode(self) -> None:
-        """Encode a long list, one piece per loop iteration; concurrent calls share the work."""
+        """Encode a large value, one piece per event-loop iteration.
+
+        Concurrent calls share the work.
+        """
         for _ in self._steps:
             await asyncio.sleep(0)
 
     def pieces(self) -> Iterator[bytes]:
-        """Return the pieces of a body that is too large for `data`."""
+        """Return an iterator over the chunks of a body that is too large to store in `data`."""
         started, self._started = self._started, None
         return started or json_pieces(self._value, pretty=self._pretty)
 
@@ -86,7 +89,7 @@ class JsonBody:
 
 
 class ResponseCache:
-    """The cached bodies of one agent, by path, query parameters and token.
+    """One agent's cache of JSON response bodies, keyed by path, query parameters and ACL token.
 
     Args:
         pretty: Whether all JSON is indented, as in development mode.
@@ -105,14 +108,15 @@ class ResponseCache:
         read: Callable[[Lookup], Awaitable[Reply]],
         render: Callable[[Any], Any] | None,
     ) -> Reply:
-        """Run a read, and return its reply with a `JsonBody` as the value.
+        """Run a read, using the cache if possible; the reply's value is the encoded `JsonBody`.
 
         Args:
             request: The request.
             token: The secret of the request's token.
             read: The function that runs the read. Its argument is a function that returns the
                 cached result for a version of the state, or None.
-            render: Converts the result of the read to the value of the response.
+            render: Converts the result of the read to the value to encode; None encodes the result
+                unchanged.
         """
         key = [request.path, token]
         for name, values in request.options.items():

@@ -51,7 +51,7 @@ def route(method: str, path: str, *, is_public: bool = False) -> Callable[[Endpo
 
 
 def find(path: str) -> str | None:
-    """Return the route of a path, None for an unknown path."""
+    """Return the registered route that matches the URL path `path`, or None if none matches."""
     if path in ROUTES:
         return path
     above, _, last = path.rpartition("/")
@@ -66,5 +66,5 @@ def find(path: str) -> str | None:
 
 
 def allowed(path: str) -> str:
-    """Return a route's `Allow` header: its methods, in the order of registration."""
+    """Return a route's `Allow` header: OPTIONS, then its methods in registration order."""
     return ",".join(("OPTIONS", *ROUTES[path]))

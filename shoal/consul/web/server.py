@@ -108,7 +108,9 @@ class HttpServer:
         self._secure: ReplaceableContext | None = None
 
     async def listen(self) -> tuple[Address, Address]:
-        """Accept connections; return the addresses for HTTP and HTTPS.
+        """Start the HTTP and HTTPS listeners, and return their addresses in that order.
+
+        The address of a disabled listener is `("", 0)`.
 
         Raises:
             ConfigurationError: The certificates are invalid.
@@ -270,7 +272,7 @@ class HttpServer:
             self._agent.telemetry.answered(method, route, began)
 
     async def _body(self, incoming: web.BaseRequest, route: str) -> bytes:
-        """Return the body; reject it if it is too large."""
+        """Read and return the request body; reject a body over the route's size limit with 413."""
         limit, name = self._limits.get(route, (_BODY_MAX, "limits"))
         size = incoming.content_length or 0
         body, content = b"", incoming.content
@@ -324,7 +326,7 @@ class HttpServer:
 
 
 async def _compress(body: bytes, shared: JsonBody | None) -> bytes:
-    """Return a body in gzip format; a cached body is compressed only once."""
+    """Return `body` in gzip format, reusing or storing the result in `shared` if given."""
     if shared is not None and shared.gzipped is not None:
         return shared.gzipped
     compress = partial(gzip.compress, body, 1)
@@ -383,7 +385,7 @@ def _checked(request: Request, answer: Response) -> Response:
 
 
 def _clean(path: str) -> str | None:
-    """Return a path without `//`, `/./` and `/../`; None if it has none of them.
+    """Normalize a URL path by resolving `//`, `/./` and `/../`; None if nothing changes.
 
     >>> _clean("/v1/kv/a/../b"), _clean("//v1/kv/"), _clean("/v1/kv/a/")
     ('/v1/kv/b', '/v1/kv/', None)

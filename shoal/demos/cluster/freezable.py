@@ -1,6 +1,7 @@
 """Freeze a member inside a running process, as SIGSTOP freezes a whole process.
 
-The wrapper has the same interface as the state machine, so any driver can run it unchanged.
+`Freezable` has the same interface as the `Memberlist` state machine, so any driver can run a
+`Freezable`.
 """
 
 from __future__ import annotations
@@ -17,8 +18,8 @@ WAITING_MAX = 1000
 class Freezable:
     """Wraps a state machine so that it can be frozen; the wrapper has the same interface.
 
-    While the state machine is frozen, inputs are queued, as in the kernel's buffers, and no timer
-    fires.
+    While the state machine is frozen, no timer fires, and inputs are queued as the kernel queues
+    packets for a stopped process.
     """
 
     def __init__(self, machine: Memberlist) -> None:
@@ -43,7 +44,10 @@ class Freezable:
         self.is_frozen = True
 
     def thaw(self, now: float) -> None:
-        """Resume. Like a real process, fire overdue timers before processing queued inputs."""
+        """Unfreeze the state machine: fire overdue timers, then process the queued inputs.
+
+        A real process that resumes handles both in the same order.
+        """
         self.is_frozen = False
         self.machine.handle_timeout(now)
         waiting, self._waiting = self._waiting, []

@@ -24,7 +24,7 @@ from shoal.demos.cluster.serf_protocol import SERF_VERSIONS, SerfGuest
 from shoal.demos.cluster.timeline import Timeline
 from shoal.drivers.asyncio_driver import Driver
 
-#: The state of a member before its first start.
+#: The value of `Member.fate` before the member's first start.
 NEVER = "never started"
 
 
@@ -39,7 +39,10 @@ class Setting(Protocol):
 
 
 class Member:
-    """One member: its state machine, its driver while it runs, and its status (`fate`)."""
+    """One member of the demonstration: a `Memberlist` with its driver and its current status.
+
+    The status `fate` is "never started", "running", "frozen", "killed" or "left".
+    """
 
     def __init__(self, name: str, cluster: Setting) -> None:
         self.name = name
@@ -63,7 +66,7 @@ class Member:
         return self.fate == "running"
 
     def call(self, method: Callable[..., Any], *args: Any) -> Any:
-        """Call a method of the state machine with the current time."""
+        """Call `method(*args, now)` on the state machine, and handle the resulting outputs."""
         assert self._driver is not None
         return self._driver.call(method, *args)
 
@@ -98,7 +101,7 @@ class Member:
         return Freezable(machine)
 
     async def join(self, seeds: Sequence[Address]) -> JoinFinished:
-        """Join and wait for the outcome."""
+        """Join the cluster through `seeds`, and wait for the `JoinFinished` event."""
         number = self.call(self.machine.join, seeds)
         self._joins[number] = asyncio.get_running_loop().create_future()
         return await self._joins[number]
@@ -116,13 +119,13 @@ class Member:
         self.cluster.timeline.note(self.name, event)
 
     def freeze(self) -> None:
-        """Stop the member as SIGSTOP does."""
+        """Pause the member, as SIGSTOP pauses a process."""
         self.fate = "frozen"
         assert self._driver is not None
         self.call(self._driver.machine.freeze)
 
     def thaw(self) -> None:
-        """Let the member continue as SIGCONT does."""
+        """Resume the paused member, as SIGCONT resumes a process."""
         self.fate = "running"
         assert self._driver is not None
         self.call(self._driver.machine.thaw)
@@ -134,7 +137,7 @@ class Member:
         await self._driver.close()
 
     async def leave(self) -> None:
-        """Leave the cluster, also sending Serf's leave intent, and stop."""
+        """Leave the cluster and stop; in a Serf pool, first broadcast Serf's leave intent."""
         assert self._driver is not None
         if self.cluster.config.app_versions == SERF_VERSIONS:
             self.call(self.machine.broadcast, self.guest.leave_intent())

@@ -19,7 +19,7 @@ from shoal.net.addresses import format_address
 from shoal.process.terminal import table, terminal_width
 from shoal.serf.settings import PROFILES
 
-#: Seconds between two steps, so that a reader can follow.
+#: The pause between two steps in seconds, so that the user can follow the output.
 BREATH = 1.0
 
 
@@ -34,8 +34,8 @@ class Options:
         key: The encryption key for all traffic; None disables encryption.
         bind: The local host and the first port; port 0 selects free ports.
         name: Members are called NAME-1, NAME-2, ...
-        profile: The timing, a key of `PROFILES`.
-        seed: The seed for choosing the members that fail; None for a random choice.
+        profile: The name of the gossip timing profile, such as "local"; a key of `PROFILES`.
+        seed: The random seed for choosing the members that fail; None for an unpredictable choice.
         duration: Seconds after which all members leave.
     """
 
@@ -84,11 +84,11 @@ class Cluster:
         )
 
     def up(self) -> list[Member]:
-        """Return the members that run, and are not frozen."""
+        """Return the members that are running and not frozen."""
         return [member for member in self.members if member.is_up]
 
     async def run(self) -> None:
-        """Start all members, join, and inject faults until cancelled.
+        """Start all members, join them into one cluster, and inject faults until cancelled.
 
         Raises:
             CantStart: An address can't be bound, or no seed responds.
@@ -114,7 +114,7 @@ class Cluster:
         await self._play()
 
     async def until(self, condition: Callable[[], bool], within: float) -> bool:
-        """Wait until a condition holds; return False on a timeout."""
+        """Wait up to `within` seconds for `condition()` to be true; return False on a timeout."""
         deadline = self.loop.time() + within
         while not condition():
             if self.loop.time() > deadline:
@@ -170,7 +170,7 @@ class Cluster:
         await self._agree("all members know each other again")
 
     async def _agree(self, words: str) -> None:
-        """Wait until all running local members consider each other alive."""
+        """Wait until all running local members consider each other alive, then print `words`."""
         for member in self.up():
             await self._wait_for_state(member, "alive", everybody=True)
         self.timeline.say(words)
@@ -220,7 +220,7 @@ class Cluster:
         return table((*heads, *more), rows, terminal_width()) + note + self.others
 
     def _others(self) -> str:
-        """Return a line about the pool's external members, or "" if there are none."""
+        """Return a line that lists the pool's members in other processes; "" if there are none."""
         ours = {member.name for member in self.members}
         nodes = self.up()[0].machine.nodes if self.up() else ()
         seen = [f"{n.name} ({n.state.name.lower()})" for n in nodes if n.name not in ours]
@@ -228,13 +228,13 @@ class Cluster:
 
 
 def view(observer: Member, name: str) -> str:
-    """Return a member's state in the view of `observer`; `gone` if the member is unknown."""
+    """Return the state in which `observer` sees the member `name`; "gone" if it is unknown."""
     node = observer.machine.member(name)
     return "gone" if node is None else str(node.state.name.lower())
 
 
 def numbers(member: Member) -> tuple[object, ...]:
-    """Return a member's summary line, with statistics since the member's last start."""
+    """Return a member's row of the summary table, with statistics since its last start."""
     machine, stats = member.machine, member.machine.stats
     return (
         member.name,

@@ -1,9 +1,9 @@
 """The part of Serf's protocol that a plain memberlist needs in a Serf pool.
 
-Serf uses memberlist's application-defined payloads. It puts tags in the metadata, adds its state to
-every push/pull, and broadcasts an *intent* before a leave. Without the intent, Serf reports a
-departed member as failed. This module implements only that minimum; `serfevents` implements the
-whole protocol.
+Serf uses memberlist's application-defined payloads. Serf puts tags in the node metadata, adds its
+state to every push/pull exchange, and broadcasts a *leave intent* message before a member leaves.
+Without the intent, Serf reports a departed member as failed. This module implements only that
+minimum; `serfevents` implements the whole protocol.
 
 Source: Serf's `messages.go`, `delegate.go`.
 """
@@ -25,14 +25,14 @@ _TIMED = (MessageType.LEAVE, MessageType.JOIN, MessageType.PUSH_PULL)
 
 
 class SerfGuest:
-    """One member's Lamport clock for Serf membership, and the three messages that use it."""
+    """The minimal Serf state of one member: a Lamport clock for membership messages."""
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.clock = 1  # Lamport time: greater than all received ones
 
     def state(self, join: bool) -> bytes:
-        """Return the local push/pull state for `user_state`: clocks, but no events."""
+        """Return this member's Serf push/pull state, which has Lamport clocks but no events."""
         del join
         return encode_state(PushPull(self.clock, {self.name: 1}, event_ltime=1, query_ltime=1))
 
@@ -44,6 +44,6 @@ class SerfGuest:
                 self.clock = max(self.clock, heard + 1)
 
     def leave_intent(self) -> bytes:
-        """Return the message to broadcast before leaving."""
+        """Advance the Lamport clock, and return the Serf leave intent to broadcast."""
         self.clock += 1
         return encode_leave(LeaveIntent(self.clock, self.name, prune=False))

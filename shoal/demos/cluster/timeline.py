@@ -1,8 +1,8 @@
 """Combine the events of many members into one timeline.
 
 Each member reports the same change at a different time. The timeline prints the change when the
-first member reports it. When the last member reports the change, the timeline prints how long the
-change took to reach all members.
+first member reports it. When the last member reports a failure or a leave, the timeline prints how
+long the change took to reach all members.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from shoal.process.terminal import say
 
 
 class Timeline:
-    """Prints the events of all members, each change once.
+    """Prints the events of all members, and prints each membership change only once.
 
     Args:
         clock: Returns the seconds since the demonstration started.
@@ -46,7 +46,7 @@ class Timeline:
         self._news: dict[tuple[str, str, int], tuple[float, set[str]]] = {}
 
     def say(self, text: str) -> None:
-        """Print one line with its time."""
+        """Print `text`, preceded by the seconds since the demonstration started."""
         say(f"{self._clock():7.2f}  {text}")
 
     def act(self, text: str) -> None:
@@ -127,7 +127,7 @@ class Timeline:
 
 
 def suspicion(observer: str, evidence: Evidence) -> str:
-    """Return why a member is suspected."""
+    """Return a phrase that explains why `observer` suspects a member."""
     limit = f"{evidence.timeout:.0f} s to refute"
     probe = evidence.probe
     if probe is None:

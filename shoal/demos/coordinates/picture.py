@@ -1,4 +1,7 @@
-"""Draws the nodes' final coordinates and their error curves. Needs the extra `examples`."""
+"""Plots the nodes' final network coordinates and the estimation error curves.
+
+This module requires the optional dependencies of the `examples` extra.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ def flattened(coordinates: list[Coordinate]) -> list[list[float]]:
 
 
 def typical(simulation: Simulation) -> int:
-    """Select a typical node for the example distance from node 0.
+    """Return the node whose distance from node 0 the map shows as a typical example.
 
     Take the half of the nodes that are farthest from node 0, and return the node with the median
     estimation error among them.
@@ -109,7 +112,7 @@ def draw(
     labels: tuple[str, ...],
     curves: dict[str, Curve],
 ) -> None:
-    """Write the figure: a map for each profile, and the error curves."""
+    """Save a figure to the file `picture`, with a map per profile and the error curves."""
     figure = Figure(figsize=(15, 5.8), dpi=120, layout="constrained")
     *maps, errors = figure.subplots(1, len(simulations) + 1)
     for axes, (name, simulation) in zip(maps, simulations.items(), strict=True):

@@ -34,7 +34,10 @@ Curve = list[tuple[int, float]]
 
 
 def read_matrix(path: Path, unit: str | None = None) -> Matrix:
-    """Read a matrix from a file in a format of `parse_matrix`; the default unit is milliseconds."""
+    """Read a matrix of round-trip times from a file in a format that `parse_matrix` accepts.
+
+    `unit` is the unit of the file's values: "s", "ms" or "us". The default is milliseconds.
+    """
     data = path.read_bytes()
     return (
         parse_matrix(data)
@@ -46,14 +49,16 @@ def read_matrix(path: Path, unit: str | None = None) -> Matrix:
 def run(
     model: LatencyModel, config: Config, rounds: int, seed: int, report: Callable[[int], None]
 ) -> tuple[Simulation, Curve]:
-    """Run one profile; return the simulation and its median error at sampled rounds.
+    """Simulate Vivaldi with one configuration; return the simulation and its error curve.
+
+    The curve contains `(round, median relative error)` for a sample of the rounds.
 
     Args:
         model: The latency model.
-        config: The profile.
+        config: The Vivaldi configuration of every node.
         rounds: The number of pings per node.
         seed: The seed of the random pings.
-        report: Called with the number of rounds that are done.
+        report: Called after each round with the number of completed rounds.
     """
     simulation = Simulation(
         model, lambda node: Client(config, rng=Random(f"{seed} {node}")), rng=Random(seed)
@@ -69,7 +74,10 @@ def run(
 
 
 def report(name: str, simulation: Simulation, rounds: int) -> tuple[str, ...]:
-    """Return a profile's row of the table, with the columns of `HEADS`."""
+    """Return the results table's row for the profile `name`, with the columns of `HEADS`.
+
+    To measure the drift, this function runs `simulation` for another fifth of `rounds`.
+    """
     model = simulation.model
     errors = relative_errors(simulation.coordinates, model)
     nearest = ranking(simulation.coordinates, model)
