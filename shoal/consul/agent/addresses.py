@@ -21,6 +21,14 @@ from shoal.net.local_address import own_host
 
 _TEMPLATE: Final = re.compile(r"\{\{(.*?)\}\}")
 
+#: The networks that the filter `include "rfc" NUMBER` selects.
+_RFC_NETWORKS: Final = {
+    "1918": ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"),
+    "3927": ("169.254.0.0/16",),
+    "4193": ("fc00::/7",),
+    "6598": ("100.64.0.0/10",),
+}
+
 
 @frozen
 class Place:
@@ -179,8 +187,8 @@ def _fits(place: Place, kind: str, wanted: str) -> bool:
     """Return whether an address matches the template filter `include KIND WANTED`."""
     if kind == "network":
         return place.address in ip_network(wanted, strict=False)
-    if kind == "rfc":  # only RFC 1918 and 6890 are used in practice
-        return place.address.is_private
+    if kind == "rfc":
+        return any(_is_defined_by(place, number.strip()) for number in wanted.split("|"))
     if kind == "flags":
         flags = {
             "up": True,
@@ -191,13 +199,26 @@ def _fits(place: Place, kind: str, wanted: str) -> bool:
     return re.search(wanted, place.attribute(kind), re.IGNORECASE) is not None
 
 
+def _is_defined_by(place: Place, rfc: str) -> bool:
+    """Return whether an address lies in a network that the RFC with the number `rfc` defines.
+
+    Raises:
+        ValueError: The RFC is not supported.
+    """
+    if rfc == "6890":  # the registry of all special-purpose networks
+        return not place.address.is_global
+    if rfc not in _RFC_NETWORKS:
+        raise ValueError(f"RFC {rfc} is not supported; use {', '.join(_RFC_NETWORKS)} or 6890")
+    return any(place.address in ip_network(network) for network in _RFC_NETWORKS[rfc])
+
+
 def _sort(places: Places, keys: str) -> Places:
     """Sort addresses by the comma-separated attribute names in `keys`.
 
     A minus sign before a name reverses the order for that attribute.
     """
-    for key in reversed(keys.split(",")):
-        name = key.strip().lstrip("+-")
+    for key in map(str.strip, reversed(keys.split(","))):
+        name = key.lstrip("+-")
         if name != "default":
             places = sorted(
                 places, key=lambda place: place.order(name), reverse=key.startswith("-")

@@ -1,0 +1,32 @@
+"""The filters and the sort order of address templates."""
+
+from ipaddress import ip_address
+
+import pytest
+
+from shoal.consul.agent.addresses import Place, expand
+
+HOSTS = ("127.0.0.1", "10.0.0.5", "100.64.0.1", "8.8.8.8")
+
+
+def select(stage):
+    places = [Place("eth0", ip_address(host), 8) for host in HOSTS]
+    return expand(f'{{{{ GetAllInterfaces | {stage} | join "address" " " }}}}', lambda: places)
+
+
+@pytest.mark.parametrize(
+    ("stage", "expected"),
+    [
+        ('include "rfc" "1918"', "10.0.0.5"),
+        ('include "rfc" "1918|6598"', "10.0.0.5 100.64.0.1"),
+        ('exclude "rfc" "6890"', "8.8.8.8"),
+        ('sort "name, -address"', "127.0.0.1 100.64.0.1 10.0.0.5 8.8.8.8"),
+    ],
+)
+def test_a_template_selects_and_orders_addresses(stage, expected):
+    assert select(stage) == expected
+
+
+def test_an_unsupported_rfc_is_an_error():
+    with pytest.raises(ValueError, match="RFC 1112 is not supported"):
+        select('include "rfc" "1112"')
