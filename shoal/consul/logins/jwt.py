@@ -200,10 +200,15 @@ def identity_of(claims: dict[str, Any], settings: Settings) -> Identity:
 
 
 def _find(claims: Any, claim: str) -> Any:
-    """Return a claim by name; a name that begins with a slash is a JSON pointer."""
-    steps = claim[1:].split("/") if claim.startswith("/") else [claim]
-    for step in steps:
-        name = step.replace("~1", "/").replace("~0", "~") if len(steps) > 1 else step
+    """Return a claim by name; a name that begins with a slash is a JSON pointer.
+
+    >>> _find({"a/b": 1}, "/a~1b"), _find({"a": [{"~": 2}]}, "/a/0/~0"), _find({"a~1b": 3}, "a~1b")
+    (1, 2, 3)
+    """
+    names = [claim]
+    if claim.startswith("/"):
+        names = [step.replace("~1", "/").replace("~0", "~") for step in claim[1:].split("/")]
+    for name in names:
         if isinstance(claims, list):
             claims = claims[int(name)] if name.isdecimal() and int(name) < len(claims) else None
         else:
