@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from memberlist import Address
 from shoal.drivers.asyncio_driver import Driver
-from shoal.errors import CannotStart
+from shoal.errors import CannotStart, describe_os_error
 from shoal.etcd.settings import Settings
 from shoal.frontend.node import FrontendNode
 from shoal.net.addresses import format_address
@@ -117,7 +117,7 @@ class _Asking:
                     return await self._ask(address)
             except (OSError, EOFError) as error:  # includes `TimeoutError` and `SSLError`
                 where = format_address(address)
-                text = f"waiting for the gossip key from {where}: {error or 'no response'}"
+                text = f"waiting for the gossip key from {where}: {describe_os_error(error)}"
                 if text not in self._reported:
                     self._reported.add(text)
                     LOGGER.info("%s: %s", self._name, text)

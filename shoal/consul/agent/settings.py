@@ -44,8 +44,8 @@ class Settings:
         serf_wan_port: The WAN gossip port.
         join: Addresses of agents to join at the start.
         retry_join: Addresses of agents to join, retried until the join succeeds.
-        retry_interval: Seconds between two attempts to join.
-        retry_max: The maximum number of join attempts; 0 for no limit.
+        retry_interval: Has no effect; the agent only reports the value.
+        retry_max: Has no effect; the agent only reports the value.
         join_wan: Addresses of servers of other datacenters to join at the start.
         retry_join_wan: Addresses of WAN servers to join, retried until the join succeeds.
         encrypt: The gossip encryption key, in base64.
@@ -63,7 +63,7 @@ class Settings:
         skip_leave_on_interrupt: Whether to skip leaving on SIGINT; by default, servers skip it.
         raft_multiplier: The factor that scales Raft's timeouts; see `options.consensus`.
         rpc_hold_timeout: Seconds that a request waits for a leader.
-        leave_drain_time: Seconds for which a leaving server still responds.
+        leave_drain_time: Has no effect; the agent only reports the value.
         http_max_conns_per_client: The maximum connections from one address; 0 for no limit.
         kv_max_value_size: The maximum size of a value in bytes; at most `REQUEST_BYTES_MAX`.
         txn_max_req_len: The maximum bytes of a transaction request; see `request_size_max`.

@@ -9,6 +9,7 @@ import aiohttp
 
 from shoal.consul.checks import script
 from shoal.consul.rules.checks import CRITICAL, PASSING, WARNING, Result, Tail, output_max, seconds
+from shoal.errors import describe_os_error
 
 _SOCKET: Final = "unix:///var/run/docker.sock"
 _STATES: Final = {0: PASSING, 1: WARNING}
@@ -27,7 +28,7 @@ async def run(definition: dict[str, Any]) -> Result:
         try:
             return await _run(session, definition)
         except (aiohttp.ClientError, OSError, KeyError, TypeError, ValueError) as error:
-            return Result(CRITICAL, f"Docker API request failed: {error or type(error).__name__}")
+            return Result(CRITICAL, f"Docker API request failed: {describe_os_error(error)}")
 
 
 async def _run(session: aiohttp.ClientSession, definition: dict[str, Any]) -> Result:
