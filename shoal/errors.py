@@ -30,7 +30,8 @@ class CannotStart(ShoalError):
     """
 
 
-#: The reason in `CannotJoin` for a member's own address. Programs compare the text.
+#: The value in `CannotJoin.reasons` for an address that belongs to the joining member itself. Do
+#: not change the string, because applications compare against it.
 OWN_ADDRESS = "that is ourselves"
 
 
@@ -61,13 +62,14 @@ class Refused(ShoalError):
 
 
 class NotRunning(ShoalError):
-    """The member or node was not started, or has left."""
+    """The member or node has not been started, or has left the cluster."""
 
 
 class NameTaken(NotRunning):
     """This member lost a name conflict with another member that uses the same name.
 
-    A majority vote decides the conflict. Restart this member under a new name.
+    A majority vote of the cluster members decides which member keeps the name. Restart this member
+    under a new name.
     """
 
 

@@ -1,7 +1,7 @@
 """Code shared by all drivers: the `Machine` protocol, and binding UDP and TCP to one port.
 
-This module is independent of any event loop. Copy this module together with the driver that you
-choose.
+A driver connects a sans-I/O state machine to sockets and timers. This module is independent of any
+event loop. If you copy a driver into your own project, copy this module too.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from shoal.net.sockets import tcp_socket
 #: The maximum number of bytes in one read from a socket.
 CHUNK = 1 << 16
 
-#: Seconds that a closed stream may take to flush what was written to it.
+#: The maximum time in seconds for sending the buffered data of a TCP connection that is closing.
 LINGER = 10.0
 
 #: The maximum number of attempts to find a port that is free for both UDP and TCP.
@@ -30,36 +30,36 @@ RECEIVE_BUFFER = 1 << 21
 class Machine(Protocol):
     """The interface that a driver requires of a state machine, such as `Memberlist` or `SerfAgent`.
 
-    The driver executes the outputs `SendDatagram`, `OpenStream`, `SendStream` and `CloseStream`. It
-    passes every other output to `on_event`.
+    The driver executes the outputs `SendDatagram`, `OpenStream`, `SendStream` and `CloseStream`.
+    The driver passes every other output to the application's `on_event` callback.
     """
 
     def poll(self) -> object | None:
         """Remove and return the oldest output, or return None if there is none."""
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` is due, or None if no timer is set."""
+        """Return the time in seconds at which to call `handle_timeout`, or None without a timer."""
 
     def handle_timeout(self, now: float) -> None:
-        """Handle all timeouts up to `now`."""
+        """Fire all timers whose deadline is at or before the time `now`."""
 
     def receive_datagram(self, data: bytes, source: Address, now: float) -> None:
-        """Receive one UDP packet."""
+        """Process one UDP packet that arrived from the address `source`."""
 
     def stream_accepted(self, source: Address, now: float) -> int:
-        """Register an inbound connection and return its number.
+        """Register an inbound TCP connection, and return the stream ID assigned to the connection.
 
-        A negative number means that the connection is rejected.
+        A negative stream ID means that the connection is rejected.
         """
 
     def stream_opened(self, stream: int, now: float) -> None:
-        """Record that a connection for `OpenStream` was made."""
+        """Record that the TCP connection that an `OpenStream` output requested is established."""
 
     def stream_received(self, stream: int, data: bytes, now: float) -> None:
-        """Receive the next bytes of a connection."""
+        """Process the next bytes that were read from the TCP connection with the ID `stream`."""
 
     def stream_closed(self, stream: int, now: float) -> None:
-        """Record EOF, a reset, or a failed connection attempt."""
+        """Record that the TCP connection `stream` reached EOF, was reset, or failed to connect."""
 
 
 def bind(host: str, port: int = 0) -> tuple[socket.socket, socket.socket]:
@@ -97,7 +97,7 @@ def find_own(host: str, port: int) -> tuple[socket.AddressFamily, tuple[Any, ...
     """Return the address family of a local address, and the argument for `socket.bind`.
 
     Raises:
-        OSError: The address is not local.
+        OSError: `host` is not a valid host name, or cannot be resolved.
     """
     try:
         family, _, _, _, target = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]

@@ -1,4 +1,4 @@
-"""Runs a state machine on one thread, the owner thread.
+"""A driver that runs a sans-I/O state machine on one dedicated thread, the owner thread.
 
 Other threads read the sockets, and pass the input to the owner thread through a queue.
 
@@ -25,7 +25,7 @@ from shoal.net.sockets import tcp_connection
 #: The maximum number of inputs queued for the owner thread.
 INBOX = 256
 
-#: Seconds after which a thread that waits for a socket checks whether it should stop.
+#: The interval in seconds at which a blocked thread checks whether the driver has been closed.
 TICK = 0.1
 
 _M = TypeVar("_M", bound=Machine)
@@ -41,12 +41,15 @@ class Stream:
         self.finished = False
 
     def write(self, data: bytes, *, eof: bool) -> None:
-        """Queue bytes; called by the owner thread."""
+        """Queue `data` for sending; if `eof` is true, half-close the connection after `data`.
+
+        Only the state machine's thread calls this method. The call has no effect after `finish`.
+        """
         if not self.finished:
             self.unsent.put((data, eof))
 
     def finish(self) -> None:
-        """Close the connection once the queued bytes are written; called by the owner thread."""
+        """Make the writer thread shut down the connection after sending all queued bytes."""
         if not self.finished:
             self.finished = True
             self.unsent.put(None)
@@ -82,11 +85,12 @@ class Stream:
 class Driver(Generic[_M]):
     """Owns the sockets and threads of one state machine.
 
-    Pass inputs with `call`, run queries with `ask`, and finish with `close`.
+    Use `call` to pass an input to the state machine, `ask` to read its state, and `close` to stop
+    the driver.
 
     Attributes:
-        machine: The state machine, which only the owner thread may use. From other threads, pass
-            its input methods to `call`, and read its state with `ask`.
+        machine: The state machine, which runs on a dedicated thread (the owner thread). Other
+            threads must not use the state machine directly, but only through `call` and `ask`.
         address: The address that UDP and TCP are bound to.
 
     Raises:
@@ -139,7 +143,10 @@ class Driver(Generic[_M]):
         return answer.result()
 
     def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
-        """Call an input method on the owner thread with the current time, and return its result."""
+        """Call `method(*args, now, **options)` on the state machine's thread; return the result.
+
+        `now` is the current value of `time.monotonic()`.
+        """
         return self.ask(lambda _: method(*args, time.monotonic(), **options))
 
     def close(self) -> None:
@@ -162,7 +169,10 @@ class Driver(Generic[_M]):
     # --- the owner ----------------------------------------------------------------------------
 
     def _own(self) -> None:
-        """Run inputs and timers; no other thread uses the machine or changes `_streams`."""
+        """Pass queued inputs to the state machine and fire its timers, until the driver is closed.
+
+        No other thread uses the state machine or changes `_streams`.
+        """
         while not self._stopped.is_set():
             self._pump()
             at = self.machine.next_timeout()
@@ -173,7 +183,10 @@ class Driver(Generic[_M]):
                 self.machine.handle_timeout(now)
 
     def _pump(self) -> None:
-        """Handle all outputs; `on_event` may use `call`."""
+        """Perform the I/O that the state machine requests, and pass its events to `on_event`.
+
+        The `on_event` callback may call `Driver.call`, which can produce further outputs.
+        """
         while (output := self.machine.poll()) is not None:
             match output:
                 case SendDatagram(to, data):
@@ -259,6 +272,9 @@ class Driver(Generic[_M]):
         connection.close()
 
     def _ended(self, number: int) -> None:
-        """Report the end of a stream, and close it after its bytes are flushed."""
+        """Notify the state machine that the TCP connection with the ID `number` has ended.
+
+        The connection is closed after its queued bytes have been sent.
+        """
         self.machine.stream_closed(number, time.monotonic())
         self._streams.pop(number).finish()

@@ -1,4 +1,8 @@
-"""Selects the engine for a member or node: the process's I/O thread, unless overridden."""
+"""Selects the engine, which is the object that runs the event loop of a `Member` or `Node`.
+
+The default engine is a background I/O thread that the whole process shares. A test or simulator can
+select another engine with the context variable `CHOSEN`.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ _T = TypeVar("_T")
 
 
 class Engine(Protocol):
-    """The interface of an engine for asyncio callers.
+    """The interface through which asyncio code runs calls on the I/O event loop (the engine).
 
     Attributes:
         is_forked: Whether this process is a forked child. The engine runs only in the parent.
@@ -37,7 +41,7 @@ class Engine(Protocol):
 
 
 class ThreadsEngine(Protocol):
-    """The interface of an engine for threads without an event loop.
+    """The interface through which blocking code runs calls on the I/O event loop (the engine).
 
     Attributes:
         is_forked: Whether this process is a forked child. The engine runs only in the parent.
@@ -46,21 +50,27 @@ class ThreadsEngine(Protocol):
     is_forked: bool
 
     def wait(self, work: Coroutine[Any, Any, _T], *, until: float | None = None) -> _T:
-        """Run a coroutine on the engine, and block this thread until it finishes."""
+        """Run a coroutine on the engine, block until the coroutine finishes, and return its result.
+
+        `until` is a deadline in `time.monotonic` seconds, or None for no deadline.
+        """
 
     def ask(self, question: Callable[[], _T]) -> _T:
         """Call a function on the engine, and return its result."""
 
 
 class ChosenEngine(Engine, ThreadsEngine, Protocol):
-    """An engine that a program has chosen instead of the process's I/O thread."""
+    """The interface of a replacement for the background I/O thread, for example a simulator."""
 
     def core(self, kind: type[_T]) -> type[_T]:
-        """Return the class that this engine uses instead of `kind`, a member or node core class."""
+        """Return the class to instantiate instead of `kind` (`MemberCore` or `NodeCore`)."""
 
 
 class SameLoop:
-    """Runs everything on the caller's event loop, for tests in virtual time."""
+    """Runs members and nodes on the caller's event loop instead of the background I/O thread.
+
+    Tests that run in virtual time use this class.
+    """
 
     is_forked = False
     is_here = True
@@ -91,7 +101,7 @@ CHOSEN: ContextVar[ChosenEngine | None] = ContextVar("engine", default=None)
 
 
 class _Shared:
-    """The process's I/O thread, which runs for as long as it has users."""
+    """A reference-counted holder of the process's background I/O thread."""
 
     def __init__(self) -> None:
         self._guard = threading.Lock()
@@ -106,7 +116,7 @@ class _Shared:
             return self._engine
 
     def leave(self, engine: ThreadEngine) -> bool:
-        """Remove a user, and return whether it was the last user."""
+        """Decrement the reference count of `engine`, and return whether the count reached zero."""
         if engine is not self._engine:  # after a fork
             return False
         with self._guard:
@@ -123,7 +133,10 @@ if hasattr(os, "register_at_fork"):  # the thread exists only in the parent
 
 
 def core(kind: type[_T]) -> type[_T]:
-    """Return the chosen engine's replacement for the core class `kind`, or `kind` itself."""
+    """Return the class to instantiate for `kind`, which is `MemberCore` or `NodeCore`.
+
+    The result is `kind` itself, unless the engine in `CHOSEN` substitutes another class.
+    """
     engine = CHOSEN.get()
     return kind if engine is None else engine.core(kind)
 
@@ -134,7 +147,11 @@ def acquire() -> Engine:
 
 
 async def release(engine: Engine) -> None:
-    """Release an engine; the last user waits for its thread to exit."""
+    """Release an engine that `acquire` returned.
+
+    If no other member or node uses the background I/O thread, stop the thread and wait until the
+    thread has exited.
+    """
     if isinstance(engine, ThreadEngine) and _shared.leave(engine):
         await engine.end()
 
@@ -145,6 +162,10 @@ def acquire_thread() -> ThreadsEngine:
 
 
 def release_thread(engine: ThreadsEngine) -> None:
-    """Release an engine; the last user blocks until its thread has exited."""
+    """Release an engine that `acquire_thread` returned.
+
+    If no other member or node uses the background I/O thread, stop the thread and block until the
+    thread has exited.
+    """
     if isinstance(engine, ThreadEngine) and _shared.leave(engine):
         engine.end_now()

@@ -37,11 +37,12 @@ class Pending(Protocol[_T_co]):
 
 
 class Answering(Protocol):
-    """The interface that calls require of their engine; `ThreadEngine` implements it.
+    """The attributes of `ThreadEngine` (the I/O thread) that the call classes use.
 
     Attributes:
         calls: The calls that have a running task.
-        answered: The mailboxes that have received results, and whose event loops must be woken.
+        answered: The callback queues (`Mailbox`) of callers that have undelivered results. The I/O
+            thread must wake the event loop of each queue.
         is_over: Whether the engine has stopped accepting calls.
     """
 
@@ -51,7 +52,7 @@ class Answering(Protocol):
 
 
 class Call(ABC):
-    """A coroutine that another thread waits for."""
+    """A coroutine that runs on the background I/O thread while another thread awaits its result."""
 
     def __init__(self, engine: Answering, work: Coroutine[Any, Any, Any]) -> None:
         self._engine = engine
@@ -60,10 +61,10 @@ class Call(ABC):
 
     @abstractmethod
     def _reply(self, result: Any, error: BaseException | None) -> None:
-        """Pass the outcome to the calling thread. This runs on the engine's thread."""
+        """Pass the result or the exception from the I/O thread to the calling thread."""
 
     def begin(self) -> None:
-        """Start the call on the engine's thread."""
+        """Start the call, or fail the call with `NotRunning` if the I/O thread has stopped."""
         if self._engine.is_over:
             self._work.close()
             self._reply(None, NotRunning("the member or node has left"))
@@ -92,7 +93,7 @@ class Call(ABC):
 
 
 class CoroutineCall(Call):
-    """A call from another event loop."""
+    """A coroutine that runs on the background I/O thread for a caller on another event loop."""
 
     def __init__(self, engine: Answering, work: Coroutine[Any, Any, Any], caller: Mailbox) -> None:
         super().__init__(engine, work)
@@ -110,7 +111,10 @@ class CoroutineCall(Call):
 
 
 class CallbackCall:
-    """A call from another event loop that reports its completion by callback, without a task."""
+    """An operation that runs on the background I/O thread for a caller on another event loop.
+
+    The operation reports its completion through a callback, so no asyncio task is created.
+    """
 
     __slots__ = ("_answer", "_caller", "_engine", "_pending")
 
@@ -121,7 +125,7 @@ class CallbackCall:
         self._pending: Pending[Any] | None = None
 
     def begin(self, function: Callable[..., Pending[Any]], arguments: tuple[Any, ...]) -> None:
-        """Start the call on the engine's thread."""
+        """Start the call, or fail the call with `NotRunning` if the I/O thread has stopped."""
         if self._engine.is_over:
             self._reply(None, NotRunning("the member or node has left"))
             return
@@ -151,7 +155,11 @@ class CallbackCall:
 
 
 def settle(answer: asyncio.Future[Any], result: Any, error: BaseException | None) -> None:
-    """Set a future's outcome on the caller's thread, unless the caller was cancelled."""
+    """Complete the future `answer` with `result` or `error`, unless the future is already done.
+
+    A `CancelledError` cancels the future. Call this function on the thread of the future's event
+    loop.
+    """
     if answer.done():
         return
     if error is None:
@@ -163,7 +171,7 @@ def settle(answer: asyncio.Future[Any], result: Any, error: BaseException | None
 
 
 class BlockingCall(Call):
-    """A call from a thread that blocks until the call finishes."""
+    """A coroutine that runs on the background I/O thread while the calling thread blocks."""
 
     def __init__(self, engine: Answering, work: Coroutine[Any, Any, Any]) -> None:
         super().__init__(engine, work)

@@ -13,11 +13,12 @@ from math import inf
 from types import TracebackType
 from typing import Final
 
-#: Maximum seconds between two clock checks while a timer is pending. When the loop is blocked, at
-#: most this much of the blocked time counts against a request's timeout.
+#: The maximum interval in seconds between two checks for expired timers. When the event loop is
+#: blocked, at most `STEP` seconds of the blocked time count against a request's timeout.
 STEP: Final = 0.75
 
-#: A clock check that is more than this many seconds late indicates that the loop was blocked.
+#: If a check for expired timers runs more than this many seconds late, the event loop is considered
+#: to have been blocked.
 LATE: Final = 0.05
 
 #: Seconds that a previously blocked loop has to read its sockets before any timer fires.
@@ -25,7 +26,7 @@ READING: Final = 0.25
 
 
 class DeadlineClock:
-    """The clock and the timers for the requests on one event loop."""
+    """A clock with timers for request timeouts, which stops while its event loop is blocked."""
 
     def __init__(self) -> None:
         # Total seconds for which the loop was blocked while a timer was pending.
@@ -37,7 +38,10 @@ class DeadlineClock:
         self._is_reading = False
 
     def time(self) -> float:
-        """Return the current time; only differences are meaningful."""
+        """Return the event loop's time in seconds, minus the time for which the loop was blocked.
+
+        Only the difference between two results is meaningful.
+        """
         now = asyncio.get_running_loop().time()
         if now > self._due + LATE and not self._is_reading:
             self._read_first(now)
@@ -48,7 +52,7 @@ class DeadlineClock:
         return Limit(self, until)
 
     def call_later(self, seconds: float, function: Callable[[], None]) -> Timer:
-        """Schedule a function, and return a timer that `forget` cancels."""
+        """Schedule a call of `function` after `seconds`; pass the result to `forget` to cancel."""
         alarm = Timer(self.time() + seconds, function)
         self.begin(alarm)
         return alarm
@@ -115,11 +119,11 @@ class Timer:
 
 
 class Limit(Timer):
-    """Limits a `with` block like `asyncio.timeout_at`, but uses a `DeadlineClock`.
+    """A context manager like `asyncio.timeout_at` that measures time with a `DeadlineClock`.
 
     Args:
-        patience: The clock.
-        until: The deadline of the block.
+        patience: The clock that measures the timeout.
+        until: The deadline of the `with` block, in seconds on the clock `patience`.
     """
 
     __slots__ = ("_cancelling", "_has_ended", "_patience", "_task")
@@ -132,7 +136,7 @@ class Limit(Timer):
         self._has_ended = False
 
     def _end(self) -> None:
-        """Cancel the block, unless it has already exited."""
+        """Cancel the task that runs the `with` block, unless the block has already exited."""
         if self._task is not None:
             self._has_ended = True
             self._task.cancel()

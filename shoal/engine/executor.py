@@ -1,7 +1,8 @@
 """Runs each blocking call in a new thread.
 
 The standard executors are not used, because they reject work once the main thread has exited. Other
-threads and `atexit` handlers may still need to make calls at that point.
+threads and `atexit` handlers may still need to make blocking calls after the main thread has
+exited.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Closes the file descriptors of the parent's nodes in a forked child.
+"""In a forked child process, closes the file descriptors inherited from Shoal nodes.
 
 A child inherits all descriptors. While the child is alive, the descriptors would keep a server's
 ports bound and its directory locked, even after the parent has exited.
@@ -28,8 +28,8 @@ def let_go_in_children(descriptors: Callable[[], Iterable[int]]) -> None:
 def _let_go() -> None:
     """In a child, replace each registered descriptor with `/dev/null`.
 
-    Python objects still own the descriptor numbers and will close them, so the numbers must not be
-    reused.
+    The descriptors are not simply closed, because Python objects still own the descriptor numbers.
+    If a number were reused, its old owner would later close an unrelated file.
     """
     nothing = os.open(os.devnull, os.O_RDWR)
     for held in _held:

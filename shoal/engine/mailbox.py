@@ -22,8 +22,8 @@ class Mailbox:
         self.loop = loop
         self.posts: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
         self._is_woken = False
-        #: Whether a callback that wakes the background I/O thread is already scheduled on this
-        #: loop.
+        #: Whether `self.loop` already has a scheduled callback that will wake the background I/O
+        #: thread.
         self.will_wake = False
 
     def post(self, function: Callable[..., object], *arguments: Any) -> None:
@@ -37,13 +37,13 @@ class Mailbox:
         self.wake()
 
     def wake(self) -> None:
-        """Schedule delivery of `posts`, unless it is already scheduled."""
+        """From any thread, schedule `deliver` on the event loop, unless it is already scheduled."""
         if not self._is_woken:
             self._is_woken = True
             self.loop.call_soon_threadsafe(self.deliver)
 
     def wake_here(self) -> None:
-        """Schedule delivery like `wake`, from the loop's own thread."""
+        """From the event loop's own thread, schedule `deliver`, unless it is already scheduled."""
         if not self._is_woken:
             self._is_woken = True
             self.loop.call_soon(self.deliver)
@@ -78,6 +78,6 @@ def own_mailbox() -> Mailbox:
 
 
 def resolve(future: asyncio.Future[Any], result: object = None) -> None:
-    """Set a future's result, unless its waiter was cancelled."""
+    """Set a future's result, unless the future is already done or cancelled."""
     if not future.done():
         future.set_result(result)

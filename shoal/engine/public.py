@@ -14,14 +14,14 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class _HidesAliases(ABCMeta):
-    """Omits the aliases from `dir(cls)`, which `help()` uses to list the members of a class."""
+    """A metaclass that omits deprecated aliases from `dir(cls)`, and therefore from `help()`."""
 
     def __dir__(cls) -> Iterable[str]:
         return _without_aliases(cls, super().__dir__())
 
 
 class PublicObject(ProcessBound, metaclass=_HidesAliases):
-    """Base class of public objects. Their `dir()` omits the aliases from `add_aliases`."""
+    """Base class of public objects, whose `dir()` omits the names that `add_aliases` added."""
 
     def __dir__(self) -> Iterable[str]:
         return _without_aliases(type(self), super().__dir__())

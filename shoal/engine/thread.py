@@ -1,8 +1,9 @@
 """The background I/O thread (the engine): one event loop for all members and nodes of a process.
 
 An application that runs CPU-bound or blocking code blocks only its own event loop. Other loops and
-threads submit calls through a mailbox. The engine holds a lock except while it waits for I/O.
-Another thread can acquire that lock to pause the engine and read the state of a member directly.
+threads submit calls through a thread-safe queue (`Mailbox`). The engine holds a lock except while
+it waits for I/O. Another thread can acquire that lock to pause the engine and read the state of a
+member directly.
 """
 
 from __future__ import annotations
@@ -29,7 +30,8 @@ class Selector(selectors.DefaultSelector):
 
     Args:
         lock: The lock to release.
-        turn: Called before each wait. Returns whether work is pending.
+        turn: A callback that runs before each wait. If the callback returns True, work is pending,
+            and the selector polls without blocking.
 
     Attributes:
         is_waiting: Whether the loop is waiting or about to wait, and so must be woken.
@@ -61,14 +63,17 @@ _T = TypeVar("_T")
 
 
 class ThreadEngine:
-    """Runs members and nodes on a thread; see `shoal.engine.backend`.
+    """The engine: a background I/O thread whose event loop runs all members and nodes.
+
+    `shoal.engine.backend` creates one shared instance per process.
 
     Raises:
         RuntimeError: The thread can't run an event loop.
 
     Attributes:
         calls: The calls in flight.
-        answered: The mailboxes of the event loops to wake before the engine's loop waits.
+        answered: The callback queues (`Mailbox`) of callers that have undelivered results. The
+            engine wakes the event loops of these callers before it next waits for I/O.
         is_over: Whether the engine has stopped accepting calls.
         is_forked: Whether this process is a forked child. The engine runs only in the parent.
     """
@@ -234,7 +239,10 @@ class ThreadEngine:
         self._wake()
 
     def _wake(self) -> None:
-        """Wake the engine if it is waiting; a running engine checks its mailbox anyway."""
+        """Wake the I/O thread if the thread is waiting for I/O.
+
+        A busy I/O thread needs no wake-up, because it checks for queued calls before each wait.
+        """
         if self._selector.is_waiting:
             try:
                 self._mailbox.wake()
@@ -247,7 +255,7 @@ class ThreadEngine:
         self._wake_callers()
 
     def _wake_callers(self) -> None:
-        """Wake the event loops that have results to collect."""
+        """Wake the event loop of each caller for which the result of a call has been queued."""
         callers, self.answered = self.answered, set()
         for caller in callers:
             with suppress(RuntimeError):  # the caller's loop is closed
@@ -296,7 +304,10 @@ class ThreadEngine:
         return self._loop
 
     def _turn(self) -> bool:
-        """Deliver results and calls before the loop waits; return whether work is pending."""
+        """Wake the callers that have results, and schedule the calls queued for the I/O thread.
+
+        The selector calls this method before each wait. Return True if any call is queued.
+        """
         if self.answered:
             self._wake_callers()
         if self._mailbox.posts:

@@ -1,7 +1,8 @@
 """`MemberCore`: a cluster member that runs entirely on the event loop that starts it.
 
-Applications use `shoal.Member`. The core owns the driver and the files. `SerfAgent`, the state
-machine that the driver runs, makes all decisions about the cluster.
+Applications use `shoal.Member`. `MemberCore` owns the asyncio driver, which performs the network
+I/O, and the snapshot file. `SerfAgent`, the state machine that the driver runs, makes all decisions
+about the cluster.
 """
 
 from __future__ import annotations
@@ -139,7 +140,7 @@ class MemberCore(Running):
 
     @property
     def machine(self) -> SerfAgent:
-        """The state machine, for reading state that this class does not expose.
+        """The gossip protocol's state machine, for reading state that this class does not expose.
 
         Raises:
             NotRunning: The member was not started, or has stopped.
@@ -158,11 +159,14 @@ class MemberCore(Running):
 
     @property
     def known(self) -> tuple[Peer, ...]:
-        """All members, including those that failed or left recently: see `Peer.status`."""
+        """All known members: the live members, and the members that failed or left recently.
+
+        `Peer.status` gives the status of each member.
+        """
         return self.machine.events.members
 
     def nearest(self, count: int) -> tuple[Peer, ...]:
-        """Return at most `count` of the other members, the nearest first.
+        """Return at most `count` other live members, by ascending estimated round-trip time.
 
         Members without an estimated round-trip time come last; see `distance`.
         """
@@ -201,13 +205,16 @@ class MemberCore(Running):
 
     @property
     def next_change(self) -> asyncio.Event:
-        """An event that is set on the next change of any member, or when this member stops."""
+        """An `asyncio.Event` that is set when the member list next changes or this member stops."""
         return self._changed
 
     # --- the state machine
 
     async def _resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
-        """Return the seeds' IP addresses and any resolution errors; simulations override this."""
+        """Resolve the seed addresses; return the IP addresses, and an error for each failed seed.
+
+        Simulations override this method.
+        """
         return await resolve(seeds)
 
     def _running(self) -> Driver[SerfAgent]:
@@ -237,12 +244,14 @@ class MemberCore(Running):
         await (self.leave() if self.leaves_at_end else self.close())
 
     async def start(self) -> None:
-        """Listen, and try to join the cluster; return after the first attempt, even if it fails.
+        """Open the listening sockets, and try to join the cluster.
+
+        Return after the first join attempt, even if the attempt fails.
 
         Raises:
             CannotStart: The address or the directory cannot be used, or the tags are too large.
-            NotRunning: The member stopped during startup, because its name is in use (`NameTaken`)
-                or a server's disk failed.
+            NotRunning: The member stopped during startup, because another member has the same name
+                (`NameTaken`), or because this member is a store server and its disk failed.
         """
         if self.is_open:
             raise RuntimeError(f"member {self.name!r} is already running")
@@ -292,11 +301,14 @@ class MemberCore(Running):
         return None
 
     def _encryption(self) -> dict[str, Any]:
-        """Return the state machine's encryption arguments."""
+        """Return the keyword arguments for `SerfAgent` that configure gossip encryption."""
         return {"keyring": None if self._key is None else memberlist.Keyring([self._key])}
 
     def _make(self, bound: Address, now: float) -> SerfAgent:
-        """Create the state machine to run; subclasses may override this."""
+        """Create the `SerfAgent` for the listening address `bound`.
+
+        Subclasses may override this method.
+        """
         return SerfAgent(
             self.name,
             reachable(bound, self._discovery.advertised),
@@ -338,7 +350,8 @@ class MemberCore(Running):
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
         """Fail pending calls with `reason`, and end all event and response streams.
 
-        The streams end normally if `wanted` is true, and raise `reason` otherwise.
+        `wanted` is true if the application requested the shutdown, in which case the streams end
+        normally. Otherwise, reading a stream raises `reason`.
         """
         self._is_start_aborted = wanted
         if self._ended is None:
@@ -368,7 +381,9 @@ class MemberCore(Running):
         return await self._discovery.join(parse_seeds(seeds))
 
     async def update_address(self, advertise: str | None = None) -> None:
-        """Announce a new address, keeping the member list and events.
+        """Announce a new address for this member, without leaving the cluster.
+
+        The member keeps its member list and its events.
 
         Serf and Consul agents accept a new address only from a member that has left. If the cluster
         includes such agents, leave and start a new member instead.
@@ -394,7 +409,9 @@ class MemberCore(Running):
         self._tags = dict(tags)  # for a restart
 
     async def fire(self, name: str, payload: bytes = b"", *, coalesce: bool = False) -> None:
-        """Send an event to all members, including this one; wait if too many events are in flight.
+        """Broadcast a user event to all members, including this member.
+
+        If the gossip broadcast queue is full, wait until the queue has room for the event.
 
         Args:
             name: The event's name.
@@ -453,7 +470,8 @@ class MemberCore(Running):
             name: The query's name.
             payload: The query's data; at most 1024 bytes, unless `limits` allows more.
             nodes: Query only the members with these names; None for all members.
-            tags: Query only members whose tags match these regular expressions.
+            tags: A regular expression for each tag name. Only members whose tag values match all of
+                the expressions are queried.
             timeout: Seconds to wait for responses; the default grows with the cluster's size.
 
         Raises:
@@ -469,7 +487,7 @@ class MemberCore(Running):
         return answers
 
     async def respond(self, query: QueryReceived, payload: bytes) -> None:
-        """Respond to a query that `events` delivered. Each query allows one response.
+        """Respond to a query that `events` delivered. A member can respond to a query only once.
 
         Raises:
             Refused: The query has expired, this member has already responded, or a different member
@@ -480,7 +498,7 @@ class MemberCore(Running):
         self._call(self.machine.respond, query, payload)
 
     def _handle(self, output: object) -> None:
-        """Log an output, and pass it to the calls and streams that wait for it."""
+        """Log an output of `SerfAgent`, and deliver the output to waiting calls and streams."""
         self._log.narrate(output)
         match output:
             case MembersChanged() | UserEventReceived() | QueryReceived():

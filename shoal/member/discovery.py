@@ -23,12 +23,12 @@ from shoal.serf.agent import SerfAgent
 
 # ruff: noqa: SLF001 - `_Member` lists the internal methods that a core lends to its discovery
 
-#: Seconds between two searches for the cluster; each search resolves host names again. While the
-#: member is alone, the interval doubles from the first value up to the second. The third value
-#: applies once other members are known.
+#: The seconds between two attempts to contact the seeds; each attempt resolves host names again.
+#: While no other member is alive, the interval doubles from `SEARCH_PAUSE` up to
+#: `SEARCH_PAUSE_MAX`. Otherwise, the interval is `SEARCH_INTERVAL`.
 SEARCH_PAUSE, SEARCH_PAUSE_MAX, SEARCH_INTERVAL = 1.0, 4.0, 30.0
 
-#: Seconds between two checks of the host's own address.
+#: The interval in seconds between two checks of whether the host's IP address has changed.
 HOST_INTERVAL = 10.0
 
 
@@ -58,7 +58,8 @@ class Discovery:
         seeds: The addresses given as `join=`; hosts may be names.
         advertised: The address that the application chose to advertise; None to advertise the
             host's address.
-        failure: The reason why the last search found no other member; "" if it found a member.
+        failure: The errors of the last attempt to contact the seeds; "" if there were no errors, or
+            if another live member is known.
     """
 
     def __init__(
@@ -78,7 +79,10 @@ class Discovery:
         self._has_met = False  # whether another member was seen since the start
 
     async def start(self) -> None:
-        """Start the background tasks, and return after the first search."""
+        """Start the tasks that contact the seeds and that monitor the host's IP address.
+
+        If there are seeds, return only after the first attempt to contact the seeds.
+        """
         self._first_search = asyncio.Event()  # a restart may run on another event loop
         self._has_met = False
         if self.advertised is None and ip_address(self._bound[0]).is_unspecified:
@@ -93,7 +97,7 @@ class Discovery:
             self._tasks.pop().cancel()
 
     def end_first_search(self) -> None:
-        """Unblock `start`, which waits for the first search."""
+        """Make `start` return without waiting for the first attempt to contact the seeds."""
         self._first_search.set()
 
     def peers_found(self) -> None:
@@ -161,10 +165,10 @@ class Discovery:
     async def _contact(
         self, seeds: Iterable[Address], *, remember: bool = True
     ) -> tuple[int, dict[str, str]]:
-        """Exchange state with the seeds' addresses, except those of known live members.
+        """Exchange member lists with each seed that is not already a known live member.
 
         Args:
-            seeds: Addresses; hosts may be names.
+            seeds: The seed addresses. Each host may be an IP address or a DNS name.
             remember: Whether the state machine retries the addresses that fail.
 
         Returns:
@@ -187,8 +191,8 @@ class Discovery:
     async def _search(self) -> None:
         """Contact the seeds periodically, because a host name may resolve to new addresses.
 
-        This task disables the state machine's own retries, because an address that failed may later
-        belong to another cluster.
+        This task stops `SerfAgent` from retrying failed seeds itself, because an address that
+        failed may later belong to another cluster.
         """
         member, pause, is_logged = self._member, SEARCH_PAUSE, False
         while True:

@@ -34,14 +34,14 @@ LIMITS: Final = StreamLimits(
 
 
 class StateRequest:
-    """One push/pull exchange with a remote member.
+    """Requests a remote member's member list, with memberlist's push/pull state exchange.
 
     Args:
-        key: The cluster's key, if the cluster uses encryption.
-        entropy: Returns random bytes, for encryption.
+        key: The gossip encryption key, or None if the cluster does not use encryption.
+        entropy: A function that returns the given number of random bytes, for encryption nonces.
 
     Attributes:
-        data: The bytes to send.
+        data: The encoded request, which the caller must send over TCP.
     """
 
     def __init__(self, key: bytes | None, entropy: Callable[[int], bytes]) -> None:
@@ -66,7 +66,7 @@ class StateRequest:
         )
 
     def feed(self, data: bytes) -> StreamMessage | None:
-        """Receive bytes; return the response when it is complete.
+        """Process received bytes; return the decoded response, or None if it is incomplete.
 
         Raises:
             memberlist.DecodeError: The response can't be decoded.
@@ -97,7 +97,7 @@ def explained(address: Address, key: bytes | None, patience: float) -> Iterator[
 
     Args:
         address: The member's address.
-        key: The cluster's key, if the cluster uses encryption.
+        key: The gossip encryption key, or None if the cluster does not use encryption.
         patience: The request's timeout in seconds, used only in the error message.
     """
     try:
@@ -130,7 +130,7 @@ async def list_remote_members(
 
     Args:
         address: The member's address.
-        key: The cluster's key, if the cluster uses encryption.
+        key: The gossip encryption key, or None if the cluster does not use encryption.
         patience: The timeout in seconds.
 
     Raises:

@@ -31,7 +31,7 @@ from shoal.parsing.text import printable
 from shoal.serf.agent import WrongPool
 from shoal.serf.journal import Journal
 
-#: The number of warnings about other hosts that are remembered, to suppress repeats.
+#: The maximum number of (host, reason) pairs that are remembered to suppress repeated warnings.
 COMPLAINTS_MAX = 256
 
 LEVELS = {
@@ -87,7 +87,11 @@ class MemberLogger(Journal):
         self.log(logging.ERROR, text)
 
     def complain(self, about: str, reason: str, text: str, level: int = logging.WARNING) -> None:
-        """Log a warning about another host; repeats are logged at level `DEBUG`."""
+        """Log `text` at `level` the first time, and at level `DEBUG` when the problem repeats.
+
+        A problem is identified by `reason` and by `about`, which is a remote host, a member name,
+        or "" for a local problem.
+        """
         known = (about, reason) in self._complaints
         if not known:
             self._complaints[about, reason] = None

@@ -117,12 +117,14 @@ class Member(PublicObject):
         await self.stop()
 
     async def start(self) -> None:
-        """Listen, and try to join the cluster; return after the first attempt, even if it fails.
+        """Open the listening sockets, and try to join the cluster.
+
+        Return after the first join attempt, even if the attempt fails.
 
         Raises:
             CannotStart: The address or the directory cannot be used, or the tags are too large.
-            NotRunning: The member stopped during startup, because its name is in use (`NameTaken`)
-                or a server's disk failed.
+            NotRunning: The member stopped during startup, because another member has the same name
+                (`NameTaken`), or because this member is a store server and its disk failed.
         """
         own_loop()  # fail before the I/O thread is started
         if self._engine is None:
@@ -153,9 +155,9 @@ class Member(PublicObject):
         await self._live(self._core.close())
 
     async def _live(self, work: Coroutine[Any, Any, None], *, begins: bool = False) -> None:
-        """Run `work`, a coroutine that starts or stops the core.
+        """Run `work`, a coroutine that starts or stops the `MemberCore`, on the I/O thread.
 
-        Afterwards, release the I/O thread if the core has no open sockets or files.
+        Afterwards, release the I/O thread if the `MemberCore` has no open sockets or files.
         """
         engine = self._engine
         if engine is None or (engine.is_forked and not begins):  # the parent stops it
@@ -171,7 +173,7 @@ class Member(PublicObject):
     # --- calls
 
     async def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        """Run a coroutine of the core on the core's event loop."""
+        """Run a coroutine of the `MemberCore` on the I/O thread, and return its result."""
         if self._core.has_ended:
             try:
                 await asyncio.sleep(REFUSAL_PAUSE)
@@ -181,14 +183,17 @@ class Member(PublicObject):
         return await (work if self._engine is None else self._engine.run(work))
 
     def _call(self, function: Callable[[], _T]) -> _T:
-        """Call a function on the core's thread."""
+        """Call a function on the background I/O thread, and return its result."""
         return function() if self._engine is None else self._engine.ask(function)
 
     def _open_stream(self, open_: Callable[[], _Stream], empty: Callable[[], _Stream]) -> _Stream:
-        """Open a stream. If the member has stopped, return a stream that raises when read.
+        """Return the iterator of events or query responses that `open_` creates.
+
+        If the member has stopped, return an iterator from `empty` that raises `NotRunning` when
+        read.
 
         The error is deferred to the read because a read can yield to the event loop. A caller that
-        reopens the stream in a loop therefore cannot starve other tasks.
+        reopens the iterator in a loop therefore cannot starve other tasks.
         """
         try:
             return self._call(open_)
@@ -212,7 +217,9 @@ class Member(PublicObject):
 
     @property
     def machine(self) -> SerfAgent:
-        """The state machine, for reading state that this class does not expose; see `inspect`.
+        """The gossip protocol's state machine, for reading state that this class does not expose.
+
+        The state machine runs on the background thread, so use `inspect` for a consistent read.
 
         Raises:
             NotRunning: The member was not started, or has stopped.
@@ -233,12 +240,15 @@ class Member(PublicObject):
 
     @property
     def known(self) -> tuple[Peer, ...]:
-        """All members, including those that failed or left recently: see `Peer.status`."""
+        """All known members: the live members, and the members that failed or left recently.
+
+        `Peer.status` gives the status of each member.
+        """
         found: tuple[Peer, ...] = self.inspect(lambda core: core.known)
         return found
 
     def nearest(self, count: int) -> tuple[Peer, ...]:
-        """Return at most `count` of the other members, the nearest first.
+        """Return at most `count` other live members, by ascending estimated round-trip time.
 
         Members without an estimated round-trip time come last; see `distance`.
         """
@@ -282,7 +292,9 @@ class Member(PublicObject):
         await self._run(self._core.set_tags(tags))
 
     async def update_address(self, advertise: str | None = None) -> None:
-        """Announce a new address, keeping the member list and events.
+        """Announce a new address for this member, without leaving the cluster.
+
+        The member keeps its member list and its events.
 
         Serf and Consul agents accept a new address only from a member that has left. If the cluster
         includes such agents, leave and start a new member instead.
@@ -297,7 +309,9 @@ class Member(PublicObject):
         await self._run(self._core.update_address(advertise))
 
     async def fire(self, name: str, payload: bytes = b"", *, coalesce: bool = False) -> None:
-        """Send an event to all members, including this one; wait if too many events are in flight.
+        """Broadcast a user event to all members, including this member.
+
+        If the gossip broadcast queue is full, wait until the queue has room for the event.
 
         Args:
             name: The event's name.
@@ -312,7 +326,7 @@ class Member(PublicObject):
         await self._run(self._core.fire(name, payload, coalesce=coalesce))
 
     async def respond(self, query: QueryReceived, payload: bytes) -> None:
-        """Respond to a query that `events` delivered. Each query allows one response.
+        """Respond to a query that `events` delivered. A member can respond to a query only once.
 
         Raises:
             Refused: The query has expired, this member has already responded, or a different member
@@ -347,7 +361,8 @@ class Member(PublicObject):
             name: The query's name.
             payload: The query's data; at most 1024 bytes, unless `limits` allows more.
             nodes: Query only the members with these names; None for all members.
-            tags: Query only members whose tags match these regular expressions.
+            tags: A regular expression for each tag name. Only members whose tag values match all of
+                the expressions are queried.
             timeout: Seconds to wait for responses; the default grows with the cluster's size.
 
         Raises:

@@ -36,7 +36,9 @@ def check_name(name: str) -> str:
 
 
 def read_address(argument: str, text: str, port: int = DEFAULT_PORT) -> Address:
-    """Parse `HOST` or `HOST:PORT`; port 0 selects a free port.
+    """Parse `text` as `HOST` or `HOST:PORT`; port 0 is allowed, and selects a free port.
+
+    `port` is the default port, and `argument` is the argument's name for error messages.
 
     >>> read_address("bind", "10.0.0.5"), read_address("bind", "127.0.0.1:0")
     (('10.0.0.5', 7946), ('127.0.0.1', 0))
@@ -67,7 +69,10 @@ def read_advertised(text: str | None, port: int = DEFAULT_PORT) -> Address | Non
 
 
 def check_tags(tags: Mapping[str, str]) -> Mapping[str, str]:
-    """Validate and return tags; the state machine checks their size."""
+    """Check that `tags` maps strings to strings, and return `tags`.
+
+    The size limit is checked later, by `SerfAgent`.
+    """
     if not isinstance(tags, Mapping):
         raise TypeError(
             f"tags must be a mapping of str to str, such as {{'role': 'web'}}, not {tags!r}"
@@ -79,7 +84,7 @@ def check_tags(tags: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def check_nodes(nodes: Iterable[str] | None) -> Iterable[str] | None:
-    """Validate and return a query's node filter.
+    """Validate and return a query's `nodes` filter: the names of the members to query.
 
     An empty filter is rejected, because the protocol would treat it as selecting every member.
     """
@@ -144,7 +149,10 @@ def gossip_config(profile: Profile | memberlist.Config) -> memberlist.Config:
 def limits_config(
     gossip: memberlist.Config, limits: serfevents.Config | None, *, remembers: bool
 ) -> serfevents.Config:
-    """Return the `serfevents` configuration, scaled to the gossip interval."""
+    """Return `limits`, or the default `serfevents.Config`, with the gossip interval of `gossip`.
+
+    `remembers` specifies whether the member saves a snapshot file.
+    """
     if limits is None:
         limits = serfevents.Config(leave_propagate_delay=LEAVE_ROUNDS * gossip.gossip_interval)
     return limits.changed(gossip_interval=gossip.gossip_interval or 0.2, snapshot=remembers)

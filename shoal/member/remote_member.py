@@ -1,4 +1,4 @@
-"""A member as reported by another member: a `memberlist` node with decoded Serf tags."""
+"""Converts the entries of a remote member list into records with decoded Serf tags."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ STATES = {
 
 
 class RemoteMember(NamedTuple):
-    """A member as reported by another member, with the same fields as `serfevents.Member`."""
+    """One entry of a remote member list; the fields are a subset of `serfevents.Member`."""
 
     name: str
     address: Address

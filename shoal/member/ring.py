@@ -12,7 +12,7 @@ from serfevents import Member as Peer
 from shoal.engine.public import PublicObject
 from shoal.member.options import check_count
 
-#: The number of points per member on the ring. With this number, a member's share of the keys
+#: The number of points per member on the ring. With 256 points, a member's share of the hashed keys
 #: deviates from the mean by about 6%. All processes must agree on this number and on the hash
 #: function, so neither may change.
 POINTS: Final = 256
@@ -56,14 +56,14 @@ class Ring(PublicObject):
         """Return the member that owns a key.
 
         Raises:
-            LookupError: No live member has the ring's tags.
+            LookupError: No live member has the tags that were passed to `Member.ring`.
         """
         for peer in self.owners(key, 1):
             return peer
         raise LookupError(f"no live member has the tags {dict(self._tags)}")
 
     def owners(self, key: str | bytes, count: int) -> tuple[Peer, ...]:
-        """Return up to `count` distinct members for a key: its owner, and then the successors."""
+        """Return up to `count` distinct members: the owner of `key`, then the next on the ring."""
         if not isinstance(key, str | bytes):
             raise TypeError(f"key must be str or bytes, not {type(key).__name__}")
         peers = self._peers()

@@ -18,11 +18,11 @@ from shoal.net.addresses import format_address
 #: The default gossip port. Source: memberlist's and Serf's default.
 DEFAULT_PORT = 7946
 
-#: The average number of members in a cluster that contact the seeds in each interval.
+#: The average number of members per cluster that contact the seeds in each periodic join round.
 SEARCHES = 2
 
-#: The maximum number of addresses that one search tries. A DNS name may resolve to any number of
-#: addresses.
+#: The maximum number of resolved addresses that one join attempt contacts. A DNS name may resolve
+#: to any number of addresses.
 ADDRESSES_MAX = 64
 
 
@@ -69,13 +69,13 @@ def _parse_seed(seed: object) -> Address:
 def due(
     seeds: tuple[Address, ...], *, members: int, known: Collection[Address], chance: float
 ) -> tuple[Address, ...]:
-    """Return the seeds to contact in one search.
+    """Return the seed addresses that this member should contact in one periodic join attempt.
 
     A member that is alone contacts all seeds. In a larger cluster, only a few randomly chosen
     members contact the seeds in each interval, because a thousand concurrent joins would flood a
-    seed. These members skip any seed that is the IP address of a known member. If the known member
-    has failed, another cluster may now use its address. The state machine therefore probes that
-    address with the member's name instead of joining.
+    seed. The chosen members skip any seed that is the IP address of a known member. If the known
+    member has failed, another cluster may now use its address. `SerfAgent` therefore does not join
+    through that address, but probes the address with the failed member's name.
 
     Args:
         seeds: All seeds.

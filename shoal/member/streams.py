@@ -1,4 +1,4 @@
-"""The streams of a member for `async for`: its events, and the responses to one query.
+"""Asynchronous iterators (streams) over a member's events and over the responses to a query.
 
 Each stream has its own queue, so that the member never waits for a reader.
 """
@@ -96,7 +96,7 @@ class Stream(ProcessBound, Generic[_T]):
         return self._items.popleft()
 
     def put(self, item: _T) -> None:
-        """Add an item. Only the member calls this."""
+        """Append an item, unless the stream has ended. Applications must not call this method."""
         with self._guard:
             if not self._over:
                 self._add(item)
@@ -106,7 +106,11 @@ class Stream(ProcessBound, Generic[_T]):
         self._items.append(item)
 
     def end(self, error: NotRunning | None = None) -> None:
-        """End the stream after the buffered items; readers then get `error`, if it is given."""
+        """End the stream, so that no more items are added.
+
+        Readers still receive the buffered items. After the last item, a read raises `error`, or
+        `StopAsyncIteration` if `error` is None.
+        """
         with self._guard:
             if self._over:
                 return
@@ -141,7 +145,10 @@ class Events(Stream[Event]):
         return super()._next()
 
     def put(self, item: Event) -> None:
-        """Add an event; if the buffer is full, drop the oldest. Only the member calls this."""
+        """Append an event; if the buffer is full, drop the oldest event.
+
+        Applications must not call this method.
+        """
         super().put(item)
 
     def _add(self, item: Event) -> None:
@@ -173,6 +180,6 @@ class QueryResponses(Stream[QueryAnswered]):
         return self
 
     def finish(self, outcome: QueryFinished) -> None:
-        """End the stream with the query's outcome. Only the member calls this."""
+        """Store the query's `outcome`, and end the stream. Applications must not call this."""
         self.outcome = outcome
         self.end()

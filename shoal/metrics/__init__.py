@@ -6,8 +6,9 @@
 | recording.py | counters, and the distribution of observed times and sizes |
 | serving.py | an HTTP endpoint for Prometheus to scrape |
 
-The state machines' own counters are read at scrape time. This package records only the measurements
-that the state machines cannot make, such as disk and request latencies.
+The protocol state machines keep their own counters, which are read when Prometheus scrapes. This
+package records only the measurements that the state machines cannot make, such as disk and request
+latencies.
 """
 
 from __future__ import annotations

@@ -18,7 +18,8 @@ BOUNDS: Final = tuple(0.001 * 2**power for power in range(14))
 #: The quantiles of a summary.
 QUANTILES: Final = (0.5, 0.9, 0.99)
 
-#: The window for quantiles: its length in seconds, and its maximum number of values.
+#: Quantiles are computed from the values of the last `RECENT` seconds, limited to the latest
+#: `RECENT_MAX` values.
 RECENT: Final = 60.0
 RECENT_MAX: Final = 1024
 
@@ -106,8 +107,8 @@ class Recorder:
 
     Attributes:
         help: The help text of each metric, by name.
-        counts: The counters.
-        observed: The distributions of observed values.
+        counts: The current value of each counter, by name.
+        observed: The distribution of the observed values of each summary, by name.
     """
 
     def __init__(

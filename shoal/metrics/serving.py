@@ -50,7 +50,11 @@ async def serve(
 def metrics_at(
     text: Callable[[], str], missing: Callable[[], str] | None = None
 ) -> Callable[[str], Page]:
-    """Return a handler for `serve_pages` that responds as `serve` does."""
+    """Return a function for `serve_pages` that maps a URL path to its HTTP response.
+
+    `/metrics` returns `text()`. If `missing` is given, `/ready` returns status 200 if `missing()`
+    is empty, and status 503 otherwise.
+    """
 
     def page(path: str) -> Page:
         if path == "/metrics":

@@ -1,4 +1,7 @@
-"""Deferred eviction and the file descriptor budget, shared by all connection limiters.
+"""Helpers for servers that limit their number of open connections.
+
+`Evictor` closes surplus connections, and two functions compute how many file descriptors are
+available.
 
 Each server has its own policy for which connections to close.
 """
@@ -29,7 +32,7 @@ class Evictor(Generic[ConnectionT]):
     Args:
         is_over_limit: Returns whether there is a connection to evict.
         candidates: Returns the connections to evict. Each connection is paired with the event-loop
-            time at which the connection began to wait.
+            time since which the connection has been waiting for data from its peer.
         close: Closes a connection, and removes it from the candidates.
     """
 
@@ -46,7 +49,7 @@ class Evictor(Generic[ConnectionT]):
         self._is_scheduled = False
 
     def check(self) -> None:
-        """Schedule an eviction if the limit is exceeded."""
+        """Schedule the closing of surplus connections if `is_over_limit()` returns True."""
         if not self._is_scheduled and self._is_over_limit():
             self._is_scheduled = True
             # Unlike `call_soon`, a timer runs after the loop has polled the sockets.

@@ -14,7 +14,8 @@ from memberlist import Address
 def reachable(bound: Address, advertised: Address | None, towards: Iterable[str] = ()) -> Address:
     """Return the address to advertise: `advertised` if it is given, and `bound` otherwise.
 
-    If that address is a wildcard, return the address that `own_host` finds.
+    If the selected address is a wildcard such as `0.0.0.0`, replace its host with an IP address of
+    this host, which `own_host` chooses.
 
     Args:
         bound: The listening address.
@@ -31,7 +32,8 @@ def moved_to(announced: Address, bound: Address) -> Address | None:
     """Return the host's new address if the host has lost the advertised address; otherwise None.
 
     If the host still has the advertised address, that address is kept even if the routing table
-    prefers another. Without a network the result is also None, because no better address exists.
+    prefers another. If the host has only a loopback address, the result is None, because no better
+    address exists.
 
     Args:
         announced: The currently advertised address.
@@ -64,8 +66,8 @@ def own_host(family: socket.AddressFamily, towards: Iterable[str] = ()) -> str:
 
     The first choice is the source address of the route to another member. The second choice is the
     source address of the default route, and the last resort is the address of any interface. The
-    default route is not the first choice because isolated networks have none, and because several
-    virtual machines may use the same address on that route.
+    default route is not the first choice because isolated networks have no default route, and
+    because several virtual machines may have the same source address on their default routes.
 
     Args:
         family: The socket's address family. IPv6 falls back to IPv4 if the host has no IPv6

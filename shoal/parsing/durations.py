@@ -86,7 +86,10 @@ def _decimal(value: int, unit: int) -> str:
 
 
 def milliseconds(argument: str, seconds: float) -> int:
-    """Convert a TTL from seconds to the store's milliseconds; the result is at least 1."""
+    """Validate a TTL in seconds, and return the TTL in whole milliseconds (at least 1).
+
+    `argument` is the argument's name for error messages.
+    """
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
         raise TypeError(f"{argument} must be a number of seconds, not {seconds!r}")
     if not 0 < seconds < LIFE_MAX:

@@ -8,7 +8,7 @@ if TYPE_CHECKING:
     from os import PathLike
 
 
-#: Sizes of keys in bytes: AES-128, AES-192 and AES-256.
+#: The valid sizes of an encryption key in bytes, for AES-128, AES-192 and AES-256.
 KEY_SIZES: Final = (16, 24, 32)
 
 #: Maps the URL-safe base64 alphabet to the standard one.
@@ -66,7 +66,7 @@ def decode_text(data: bytes) -> str:
 def printable(text: str) -> str:
     r"""Return the string with all unprintable characters escaped.
 
-    Names and tags come from other hosts, so they must not be able to end the line, forge another
+    Names and tags come from other hosts, and must not be able to end an output line, forge another
     line, or control the terminal.
 
     >>> printable("web1"), printable("a\nb"), printable("\x1b[2J")

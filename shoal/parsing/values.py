@@ -1,7 +1,7 @@
 """Parses the values of flags and configuration files.
 
 Values are often pasted from files and terminals, so surrounding whitespace is ignored where it has
-no meaning. Each error shows the value and the correct form.
+no meaning. Each error message shows the invalid value and the expected format.
 """
 
 from __future__ import annotations
@@ -78,7 +78,8 @@ def read_texts(value: object) -> tuple[str, ...]:
 def read_addresses(value: object) -> tuple[str, ...]:
     """Read a list of addresses; one string may contain several, separated by commas.
 
-    An empty string is kept, so that the agent can warn about it.
+    An entirely empty string stays in the result, so that the Serf agent can warn about an empty
+    address.
     """
     found = [(text, part.strip()) for text in read_texts(value) for part in text.split(",")]
     return tuple(part for text, part in found if part or not text)
@@ -152,7 +153,7 @@ def merge(into: dict[str, Any], given: Mapping[str, Any]) -> None:
             into[name] = value
 
 
-#: The parser for a setting, by its declared type.
+#: Maps the type annotation of a setting, as a string, to the function that parses the setting.
 BY_TYPE: Final[dict[str, Read]] = {
     "bool": read_flag,
     "dict[str, str]": read_tags,

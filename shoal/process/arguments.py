@@ -1,4 +1,4 @@
-"""Argument types for the commands, and a parser with one-line errors."""
+"""`argparse` type functions for Shoal's commands, and a parser that prints one-line errors."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def text(value: str) -> str:
 
 
 def utf8(value: str) -> str:
-    """Accept a string that is valid UTF-8, as store keys must be."""
+    """Return `value` if it can be encoded as UTF-8, which the key-value store requires of keys."""
     try:
         value.encode()
     except UnicodeEncodeError:

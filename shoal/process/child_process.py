@@ -24,8 +24,8 @@ GRACE = 5.0
 #: A shell's exit codes for a command that does not exist and for a command that cannot be executed.
 NOT_FOUND, NOT_EXECUTABLE = 127, 126
 
-#: Seconds between checks of whether a group has exited, and seconds to wait for the group after
-#: SIGKILL.
+#: The interval in seconds between checks of whether a process group has exited (`_PAUSE`), and the
+#: maximum seconds to wait for the process group after SIGKILL (`_REMOVAL`).
 _PAUSE, _REMOVAL = 0.02, 2.0
 
 #: Signals that are forwarded to the command, and followed by SIGKILL if the command is still
@@ -63,8 +63,9 @@ def end_group(group: int, reap: Callable[[], object] = lambda: None) -> None:
 
     Args:
         group: The process group ID, which is the PID of the group leader.
-        reap: A function that collects the exit status of the group leader. It is needed only if no
-            other code waits for that process. The group exists until the leader is reaped.
+        reap: A function that collects the exit status of the group leader. The function is needed
+            only if no other code waits for the group leader. The group exists until the leader is
+            reaped.
     """
     if not hasattr(os, "killpg"):  # Windows has no process groups
         with suppress(OSError):
@@ -122,8 +123,8 @@ def _without_pauses() -> Iterator[int | None]:
 
     Yield None instead if this process is not in the foreground of a terminal.
 
-    Ctrl-Z is ignored because a command that loses its lock while it is suspended would resume as if
-    it still held the lock.
+    Ctrl-Z is ignored because the child command may run under a distributed lock. If the lock
+    expired while the command was suspended, the command would resume as if it still held the lock.
     """
     try:
         terminal = sys.stdin.fileno()

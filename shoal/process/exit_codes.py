@@ -55,7 +55,8 @@ def run_and_report(command: Callable[[], int], program: str) -> int:
 def _open_missing() -> None:
     """Open `/dev/null` for standard streams that the parent closed, as some supervisors do.
 
-    Otherwise Python sets those streams to None, and the next socket would get their descriptors.
+    Python sets a closed standard stream to None. Without this function, the next socket to be
+    opened would reuse the stream's file descriptor.
     """
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:

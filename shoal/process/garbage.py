@@ -6,10 +6,13 @@ import gc
 
 
 def collect_less_often() -> None:
-    """Exclude the imported modules from collections, and collect after 10,000 new objects.
+    """Make Python's cyclic garbage collector run less often and scan fewer objects.
+
+    All existing objects, such as imported modules, are excluded from future collections. The
+    collection threshold is raised to 10,000 new objects.
 
     With the default of 700 objects, a server scans its requests in flight many times, although
-    reference counting frees nearly all of them.
+    reference counting frees nearly all of the request objects.
     """
     gc.collect()
     gc.freeze()

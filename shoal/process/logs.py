@@ -31,5 +31,5 @@ class Lines(logging.Handler):
         self.setFormatter(logging.Formatter("%(asctime)s %(levelname)-7s %(message)s"))
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Print one line (logging calls this)."""
+        """Print a log record on standard output. The `logging` module calls this method."""
         say(self.format(record))

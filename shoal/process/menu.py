@@ -16,7 +16,7 @@ def choose(
     """Run the subcommand named by the first argument, and return its exit code.
 
     Args:
-        words: The arguments of `program`.
+        words: The command-line arguments that follow `program`.
         program: The beginning of the command line, such as `shoal kv`.
         about: A one-line description of the program.
         commands: A description of each subcommand, by name.

@@ -54,7 +54,9 @@ def report_if_slow(text: str) -> Iterator[None]:
 
 @contextmanager
 def ended_with_its_reader() -> Iterator[None]:
-    """Cancel the block when the reader of standard output exits, even if nothing is printed.
+    """Cancel the `with` block if standard output is a pipe and its reader closes the pipe.
+
+    The closed pipe is detected even if the block prints nothing.
 
     Raises:
         BrokenPipeError: The reader has exited, as with `| head`.

@@ -15,7 +15,8 @@ GAP = 2
 #: The minimum width to which a column is wrapped.
 NARROWEST = 8
 
-#: Seconds before the first progress line, and seconds between progress lines.
+#: The delay in seconds before the first progress line (`PATIENCE`), and the minimum seconds between
+#: progress lines if standard error is not a terminal (`REPEAT`).
 PATIENCE, REPEAT = 2.0, 5.0
 
 #: Matches the cells that are right-aligned: a number with an optional unit.
@@ -32,7 +33,7 @@ def terminal_width() -> int | None:
 
 
 def columns() -> int:
-    """Return `COLUMNS`, or the width of the terminal.
+    """Return the environment variable `COLUMNS` if set, else the terminal's width, else 80.
 
     `shutil.get_terminal_size` does the same, but `shutil` is slow to import.
     """
@@ -110,7 +111,10 @@ def _total(widths: Sequence[int]) -> int:
 
 
 def _folded(widths: Sequence[int], room: int) -> list[int]:
-    """Return widths that fit into `room`, by making the widest columns narrower."""
+    """Return column widths for a table that is at most `room` characters wide, if possible.
+
+    The widest columns are narrowed first, but not below `NARROWEST` characters.
+    """
     widths = list(widths)
     while _total(widths) > room and (widest := max(widths)) > NARROWEST:
         widths[widths.index(widest)] -= 1
@@ -158,7 +162,8 @@ class Progress:
     def tell(self, state: str) -> None:
         """Print the progress message `state`, unless the rate limit suppresses the message.
 
-        Messages are suppressed just after the operation begins, and just after another message.
+        Messages are suppressed for the first `PATIENCE` seconds. After each printed message,
+        messages are suppressed for 0.1 seconds in a terminal, and for `REPEAT` seconds otherwise.
         """
         now = time.monotonic()
         if now < self._next:
@@ -173,7 +178,7 @@ class Progress:
             print(line, file=sys.stderr, flush=True)
 
     def end(self) -> None:
-        """Clear the line."""
+        """Erase the progress line from the terminal, if a progress line is shown."""
         if self._written:
             print(f"\r{'':<{self._written}}\r", end="", file=sys.stderr, flush=True)
             self._written = 0

@@ -1,7 +1,7 @@
 """The Serf agent, which combines the `memberlist`, `serfevents` and `vivaldi` state machines.
 
 The flags, the RPC protocol, the event handlers and the file formats are compatible with Serf, so
-other members, clients and scripts work with either implementation.
+other members, clients and scripts work with both HashiCorp's agent and this agent.
 
 | module | contents |
 |---|---|

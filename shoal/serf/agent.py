@@ -48,13 +48,13 @@ class SerfAgent(Routing):
 
     Args:
         name: The member's name, which must be unique in the cluster and at most 128 bytes.
-        address: The IP and port for UDP and TCP. None for a transport that delivers messages to
-            named peers. In that case, send each `SendMessage`, and pass incoming messages to
-            `receive_message`.
+        address: The IP address and port for UDP and TCP, or None for a custom transport that
+            addresses peers by name. With a custom transport, deliver each `SendMessage` output, and
+            pass incoming messages to `receive_message`.
         config: The `memberlist` configuration; by default the LAN preset with Serf's protocol
             versions. Serf agents accept a custom configuration only with `app_versions=(2, 5, 5)`.
-        events: The `serfevents` configuration; by default Serf's configuration, with
-            `config.gossip_interval`.
+        events: The `serfevents` configuration; by default Serf's settings, with the gossip interval
+            taken from `config`.
         rng: The only source of randomness in the protocol; `Random()` in production.
         now: The current time, in seconds on a monotonic clock.
         tags: Names and values that describe this member.
@@ -64,18 +64,20 @@ class SerfAgent(Routing):
         validates_names: Whether members whose name fails `is_valid_name` are rejected.
         accept: Called for a new or changed member; False rejects the member.
         accept_merge: Called with the peer's member list during a join; False rejects the join.
-        hears: Called with the source host of each packet and stream; False discards the input.
-            Requires `address`.
+        hears: Called with the source IP address of each UDP packet and inbound TCP connection. If
+            the function returns False, the packet or connection is dropped. This argument requires
+            `address`.
         coordinates: The `vivaldi` configuration; None disables coordinates.
         recovered: The state from the snapshot of an earlier run.
         incarnation: The highest incarnation number that this member used before its restart, if
             known.
         known: Members to consider alive at startup.
-        entropy: The source of nonces.
+        entropy: A function that returns the given number of random bytes, for encryption nonces.
 
     Attributes:
         membership: The `Memberlist`. Use it only to read state; inputs must go through the agent.
-        events: The `SerfEvents`, which must likewise be used only to read state.
+        events: The `SerfEvents` state machine. Use it only to read state; inputs must go through
+            the agent.
     """
 
     def __init__(
@@ -173,11 +175,14 @@ class SerfAgent(Routing):
         return self._over or self.events.is_over
 
     def coordinate(self, name: str) -> vivaldi.Coordinate | None:
-        """Return the last known coordinate of any member, including this one; None if unknown."""
+        """Return the last known Vivaldi coordinate of the member `name`, or None if unknown.
+
+        `name` may be this member's own name.
+        """
         return self.coordinates.own if name == self.name else self.coordinates.of(name)
 
     def statistics(self) -> dict[str, str]:
-        """Return the values that `serf info` shows under `serf`."""
+        """Return the statistics that the command `serf info` prints in its `serf` section."""
         return self.events.statistics() | {
             "coordinate_resets": str(self.coordinates.resets),
             "health_score": str(self.membership.health),
@@ -196,7 +201,10 @@ class SerfAgent(Routing):
     # --- outputs and time --------------------------------------------------------------------
 
     def poll(self) -> object | None:
-        """Return the oldest pending output, or None. The call has no other side effects."""
+        """Remove and return the oldest pending output, or return None if no output is pending.
+
+        The call has no other side effects.
+        """
         return self._outputs.popleft() if self._outputs else None
 
     def next_timeout(self) -> float | None:
@@ -225,13 +233,16 @@ class SerfAgent(Routing):
             self._route()
 
     def receive_message(self, data: bytes, now: float) -> None:
-        """Receive the `data` of another member's `SendMessage`; malformed data never raises."""
+        """Process the `data` of another member's `SendMessage` output.
+
+        Malformed data never raises an exception.
+        """
         if self._advance(now):
             self.membership.receive_message(data, self._now)
             self._route()
 
     def stream_accepted(self, source: Address, now: float) -> int:
-        """Register an inbound stream and return its number, or -1 if the stream is rejected."""
+        """Register an inbound TCP connection; return its stream ID, or -1 to reject it."""
         if not self._hears(source[0]) or not self._advance(now):
             return -1
         stream = self.membership.stream_accepted(source, self._now)
@@ -239,7 +250,7 @@ class SerfAgent(Routing):
         return stream
 
     def stream_opened(self, stream: int, now: float) -> None:
-        """Record that an outbound stream is connected."""
+        """Record that the outbound TCP connection with the ID `stream` is established."""
         if self._advance(now):
             self.membership.stream_opened(stream, self._now)
             self._route()
@@ -266,7 +277,7 @@ class SerfAgent(Routing):
         replay: bool = False,
         remember: bool = True,
     ) -> int:
-        """Join a cluster and return the join's number; `JoinFinished` reports the result.
+        """Start joining a cluster; return the ID under which `JoinFinished` reports the result.
 
         Args:
             seeds: The addresses of cluster members, or their names if this member has no address.
@@ -305,7 +316,7 @@ class SerfAgent(Routing):
         self._route()
 
     def force_leave(self, name: str, now: float, *, prune: bool = False) -> None:
-        """Mark a failed member as left; with `prune`, also remove it from the member list."""
+        """Set a failed member's status to `LEFT`; with `prune`, remove it from the member list."""
         self._command(self.events.force_leave, name, now, prune=prune)
 
     def fire(self, name: str, payload: bytes, now: float, *, coalesce: bool = True) -> int:
@@ -314,7 +325,7 @@ class SerfAgent(Routing):
         return int(self._command(self.events.fire, name, payload, now, coalesce=coalesce))
 
     def query(self, name: str, payload: bytes, now: float, **options: Any) -> int:
-        """Send a query and return its number; see `SerfEvents.query` for options and outputs."""
+        """Send a query and return its ID; see `SerfEvents.query` for options and outputs."""
         self._require_room()
         return int(self._command(self.events.query, name, payload, now, **options))
 
@@ -339,7 +350,10 @@ class SerfAgent(Routing):
         self.events.member_updated(own.name, own.address, self.events.meta, own.versions, self._now)
 
     def change_key(self, change: KeyChange, key: bytes, now: float) -> int:
-        """Install, activate or remove a key on all members; `KeysAnswered` reports the result."""
+        """Request that all members install, activate or remove a gossip encryption key.
+
+        Return the ID of the request. A `KeysAnswered` output reports the result.
+        """
         method = {
             KeyChange.INSTALL: self.events.install_key,
             KeyChange.USE: self.events.use_key,
@@ -348,22 +362,30 @@ class SerfAgent(Routing):
         return int(self._command(method, key, now))
 
     def list_keys(self, now: float) -> int:
-        """Query all members for their keys; `KeysAnswered` reports the result."""
+        """Request the list of gossip encryption keys from all members.
+
+        Return the ID of the request. A `KeysAnswered` output reports the result.
+        """
         return int(self._command(self.events.list_keys, now))
 
     def rotate_keys(self, rotation: bytes | Rotation, now: float) -> None:
-        """Replace every member's keyring with a single key; see `SerfEvents.rotate_keys`."""
+        """Replace every member's gossip encryption keys with one new key.
+
+        See `SerfEvents.rotate_keys` for the stages and outputs.
+        """
         self._command(self.events.rotate_keys, rotation, now)
 
     def keys_stored(self, number: int, now: float, *, error: str = "") -> None:
-        """Report the result of writing the keys of the `StoreKeys` effect `number` to disk.
+        """Report that the caller has finished writing the gossip keyring to disk.
+
+        `number` identifies the `StoreKeys` output that requested the write.
 
         Pass `error` if the write failed.
         """
         self._command(self.events.keyring_changed, number, now, error=error)
 
     def _command(self, method: Callable[..., Any], *args: Any, **options: Any) -> Any:
-        """Call a `SerfEvents` method and route its outputs. The last of `args` is the time."""
+        """Call a `SerfEvents` method and route its outputs. `args` must end with `now`."""
         *rest, now = args
         self._require()
         self._advance(now)

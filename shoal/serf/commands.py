@@ -54,7 +54,7 @@ _GO_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "i686": "386"}
 
 
 class Commands:
-    """Executes the requests of clients on one agent.
+    """Executes the requests of Serf RPC clients on one running Serf agent.
 
     Args:
         service: The agent.
@@ -131,7 +131,10 @@ class Commands:
     # --- members and this agent --------------------------------------------------------------
 
     def _filter_members(self, client: Client, asked: Asked) -> None:
-        """List the matching members. As in Serf, an invalid filter regex closes the connection."""
+        """Respond with the members that match the request's name, status and tag filters.
+
+        As in Serf, an invalid regular expression in a filter closes the client's connection.
+        """
         wanted = asked.fields
         try:
             tags = {tag: whole(text) for tag, text in wanted["Tags"].items()}
@@ -256,7 +259,10 @@ class Commands:
             client.answer(asked)
 
     def _notify_streams(self, happening: Happening) -> None:
-        """Send a record to each stream whose filters match; drop the record for a slow client."""
+        """Send an event to each RPC event subscription (`stream`) whose filters match the event.
+
+        If a client reads too slowly, drop the event for that client and log a warning.
+        """
         for client in list(self._streams):
             if client.is_gone:
                 del self._streams[client]
@@ -326,7 +332,7 @@ def list_errors(errors: list[str]) -> str:
 
 
 def whole(text: str) -> TagExpression:
-    """Return `text` as an expression that must match a whole string, anchored as in Serf.
+    """Compile the regular expression `text`, anchored with `^` and `$` as in Serf.
 
     Raises:
         InvalidExpression: `text` is not a valid regular expression in Go's syntax.
@@ -335,7 +341,7 @@ def whole(text: str) -> TagExpression:
 
 
 def runtime() -> dict[str, str]:
-    """Return the values that `serf info` shows for the process."""
+    """Return the process statistics that the command `serf info` prints under `runtime`."""
     machine = platform.machine()
     cores = str(os.cpu_count() or 1)
     return {

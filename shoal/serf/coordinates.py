@@ -14,7 +14,7 @@ class Coordinates:
     """Stores the local coordinate, and the last coordinate received from each member.
 
     Args:
-        config: The configuration of `vivaldi`; None for no coordinates.
+        config: The `vivaldi` configuration; None disables network coordinates.
         rng: The source of randomness.
     """
 
@@ -29,7 +29,7 @@ class Coordinates:
 
     @property
     def payload(self) -> bytes:
-        """The encoded local coordinate for acks; b"" if coordinates are disabled."""
+        """The encoded local coordinate, to send in ping acks; b"" if coordinates are disabled."""
         return b"" if self._client is None else self._client.coordinate.encode()
 
     @property
@@ -42,7 +42,7 @@ class Coordinates:
         return self._received.get(name)
 
     def learn(self, name: str, rtt: float, payload: bytes) -> bool:
-        """Update the local coordinate from an ack; return whether the payload was accepted.
+        """Update the local coordinate from a ping ack; return whether the payload was accepted.
 
         Args:
             name: The member that responded.

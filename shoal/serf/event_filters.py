@@ -28,7 +28,7 @@ def kind_of(happening: Happening) -> str:
 
 
 def title(happening: Happening) -> str:
-    """Return the name of an event in Serf's log."""
+    """Return the description that Serf's log uses for an event, such as `query: uptime`."""
     match happening:
         case MembersChanged(change):
             return change.value
@@ -44,7 +44,8 @@ class Filter:
 
     Attributes:
         kind: One of `KINDS`, or `*` to match every kind.
-        name: The name of user events or queries; an empty string matches every name.
+        name: The name that a user event or query must have to match; an empty string matches every
+            name.
     """
 
     kind: str

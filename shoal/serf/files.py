@@ -1,7 +1,7 @@
 """An agent's keyring file and tags file, and a reader for hand-written JSON files.
 
 Files are replaced atomically, so that a crash at any moment leaves the old content or the new one.
-(Serf overwrites the files in place.) The snapshot is in snapshots.py.
+(Serf overwrites the files in place.) The module `snapshots` implements the agent's snapshot file.
 
 Both files use Serf's formats. The keyring file is a list of base64 keys, with the primary key
 first. The tags file is an object with string values. Neither format has a version field. Future
@@ -54,7 +54,7 @@ def replace(path: Path, content: bytes, mode: int = 0o600) -> None:
 
 
 def _give_to_owner_of(path: Path, handle: int) -> None:
-    """Set an open file's owner and group to match another file, if the other file exists."""
+    """Give the open file `handle` the owner and group of `path`, if `path` exists."""
     try:
         known = path.stat()
     except FileNotFoundError:
@@ -88,7 +88,7 @@ def sync_path(path: Path) -> None:
 
 
 def read_keyring(path: Path) -> list[bytes]:
-    """Return the keys of a keyring file, the primary first.
+    """Return the gossip encryption keys in a keyring file, with the primary key first.
 
     Raises:
         FileError: The file can't be read, or is not a JSON list of keys.
@@ -153,7 +153,7 @@ class Document:
     """The content of a JSON file.
 
     Attributes:
-        title: The kind and the path of the file, for errors.
+        title: A description for error messages, such as "the tags file /etc/serf/tags".
         text: The file as text.
         content: The parsed JSON value.
     """
@@ -163,7 +163,7 @@ class Document:
     content: object
 
     def line_of(self, key: str) -> int:
-        """Return the number of the line on which `key` first occurs, for error messages."""
+        """Return the 1-based number of the line on which the JSON key `key` first occurs."""
         before, _, _ = self.text.partition(json.dumps(key, ensure_ascii=False))
         return before.count("\n") + 1
 
@@ -173,12 +173,12 @@ def read_json(path: Path, what: str, example: str) -> Document:
 
     Args:
         path: The file.
-        what: The kind of the file, for errors.
-        example: An example of such a file, for errors.
+        what: The kind of file, such as "tags file", for error messages.
+        example: An example of valid content, for error messages.
 
     Raises:
         FileError: The file can't be read, or is not JSON. The message omits the content, which may
-            contain a key.
+            contain an encryption key.
     """
     title = f"the {what} {path}"
     try:

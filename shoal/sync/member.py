@@ -53,7 +53,9 @@ class MemberMethods(BlockingWrapper[_Original]):
 
     @property
     def machine(self) -> SerfAgent:
-        """The state machine, for reading state that this class does not expose; see `inspect`.
+        """The gossip protocol's state machine, for reading state that this class does not expose.
+
+        The state machine runs on the background thread, so use `inspect` for a consistent read.
 
         Raises:
             NotRunning: The member was not started, or has stopped.
@@ -72,7 +74,10 @@ class MemberMethods(BlockingWrapper[_Original]):
 
     @property
     def known(self) -> tuple[Peer, ...]:
-        """All members, including those that failed or left recently: see `Peer.status`."""
+        """All known members: the live members, and the members that failed or left recently.
+
+        `Peer.status` gives the status of each member.
+        """
         return self._call(lambda: self._original.known)
 
     def leave(self) -> None:
@@ -98,7 +103,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         return self._call(lambda: self._original.inspect(function))
 
     def nearest(self, count: int) -> tuple[Peer, ...]:
-        """Return at most `count` of the other members, the nearest first.
+        """Return at most `count` other live members, by ascending estimated round-trip time.
 
         Members without an estimated round-trip time come last; see `distance`.
         """
@@ -142,7 +147,9 @@ class MemberMethods(BlockingWrapper[_Original]):
         self._run(self._original.set_tags(tags))
 
     def update_address(self, advertise: str | None = None) -> None:
-        """Announce a new address, keeping the member list and events.
+        """Announce a new address for this member, without leaving the cluster.
+
+        The member keeps its member list and its events.
 
         Serf and Consul agents accept a new address only from a member that has left. If the cluster
         includes such agents, leave and start a new member instead.
@@ -157,7 +164,9 @@ class MemberMethods(BlockingWrapper[_Original]):
         self._run(self._original.update_address(advertise))
 
     def fire(self, name: str, payload: bytes = b"", *, coalesce: bool = False) -> None:
-        """Send an event to all members, including this one; wait if too many events are in flight.
+        """Broadcast a user event to all members, including this member.
+
+        If the gossip broadcast queue is full, wait until the queue has room for the event.
 
         Args:
             name: The event's name.
@@ -172,7 +181,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         self._run(self._original.fire(name, payload, coalesce=coalesce))
 
     def respond(self, query: QueryReceived, payload: bytes) -> None:
-        """Respond to a query that `events` delivered. Each query allows one response.
+        """Respond to a query that `events` delivered. A member can respond to a query only once.
 
         Raises:
             Refused: The query has expired, this member has already responded, or a different member
@@ -207,7 +216,8 @@ class MemberMethods(BlockingWrapper[_Original]):
             name: The query's name.
             payload: The query's data; at most 1024 bytes, unless `limits` allows more.
             nodes: Query only the members with these names; None for all members.
-            tags: Query only members whose tags match these regular expressions.
+            tags: A regular expression for each tag name. Only members whose tag values match all of
+                the expressions are queried.
             timeout: Seconds to wait for responses; the default grows with the cluster's size.
 
         Raises:
