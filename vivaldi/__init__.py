@@ -6,11 +6,12 @@ coordinates predict round trip times, even to peers that were never measured.
 
 The package is pure, synchronous and deterministic, and has no sockets, clock or queue. The same
 constructor arguments, seed and samples give bit-identical results. The objects are not thread-safe,
-and make no callbacks. A peer's sample is either used or rejected with `SampleRejected`.
+and make no callbacks. A sample (a peer's coordinate and a measured round trip time) is either used
+or rejected with `SampleRejected`.
 
 - `Client` with `Config()` is accurate, stable and resistant to false coordinates. With
-  `Config.serf()`, its results are bit-identical to Serf's, for use in Serf or Consul pools. The two
-  profiles accept each other's coordinates.
+  `Config.serf()`, its results are bit-identical to Serf's, for use in Serf or Consul pools. Clients
+  with either configuration (profile) accept each other's coordinates.
 - `Coordinate`: a node's position; treat it as immutable. `encode` and `decode` convert it to and
   from Serf's ping payload.
 - `Peers`: sorts peers and datacenters by distance, and finds the peers within a given distance.

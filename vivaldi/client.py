@@ -1,8 +1,8 @@
 """The Vivaldi client, which updates one node's coordinate from round trip time samples.
 
-This module owns the counters and the checks that both profiles share. The update rules in
-steady_rule.py and serf_rule.py compute the new coordinate. The client does not store peers'
-coordinates; use `Peers` for that.
+This module owns the counters and the input checks that the default profile and Serf's profile
+share. The update rules in steady_rule.py and serf_rule.py compute the new coordinate. The client
+does not store peers' coordinates; use `Peers` to store them.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ class Client:
 
     The client is deterministic: its state is a function of its constructor arguments, `rng` and the
     sequence of its inputs. It has no clock and no output queue; `update` returns the result. A
-    peer's sample is either used or rejected with `SampleRejected`, and a rejection changes only a
-    counter.
+    sample (a peer's coordinate and a measured round trip time) is either used or rejected with
+    `SampleRejected`, and a rejection changes only a counter.
 
     Args:
-        config: Profile and parameters.
+        config: The update rule (profile) and its parameters; None for `Config()`.
         rng: The random generator that chooses a direction to move in when this node and a peer have
             the same position. Give each client a separate generator.
 
@@ -65,7 +65,10 @@ class Client:
 
     @property
     def working(self) -> Coordinate:
-        """The coordinate before averaging over time; in Serf's profile it equals `coordinate`."""
+        """The unsmoothed coordinate, of which `coordinate` is a moving average.
+
+        With `Config.serf()` there is no smoothing, and the two coordinates are equal.
+        """
         return self._rule.working
 
     @property
@@ -77,7 +80,7 @@ class Client:
         """Return the estimated round trip time to a peer in seconds.
 
         Raises:
-            IncompatibleCoordinates: `other` belongs to another space.
+            IncompatibleCoordinates: `other` has a different `space` name or number of dimensions.
         """
         return self._rule.coordinate.distance_to(other)
 
@@ -88,11 +91,11 @@ class Client:
         the node pairs. The band does not indicate whether the peer can be reached.
 
         Args:
-            other: The coordinate of a peer. An out-of-range error estimate is treated as the
-                maximum error.
+            other: The coordinate of a peer. If its error estimate is out of range,
+                `Config.error_max` is used instead.
 
         Raises:
-            IncompatibleCoordinates: `other` belongs to another space.
+            IncompatibleCoordinates: `other` has a different `space` name or number of dimensions.
         """
         check_coordinate(other, "other")
         own = self._rule.coordinate
@@ -104,7 +107,8 @@ class Client:
         """Update the coordinate from one sample: a peer, its coordinate and the measured RTT.
 
         Args:
-            peer: The peer's name, which selects the latency filter.
+            peer: The peer's name, under which recent round trip times are stored to filter
+                outliers.
             other: The coordinate that the peer reports.
             rtt: The round trip time in seconds; 0 <= rtt <= `Config.rtt_max`.
 
@@ -112,8 +116,8 @@ class Client:
             The new coordinate, to send to peers.
 
         Raises:
-            InvalidCoordinate: `other` belongs to another space or is out of range; see the
-                exception's `reason`.
+            InvalidCoordinate: `other` has a different `space` name or number of dimensions, or a
+                field that is out of range; see the exception's `reason`.
             InvalidRtt: `rtt` is out of range or not a number.
 
         Complexity: O(dimensions).
@@ -149,17 +153,21 @@ class Client:
             raise InvalidCoordinate(Rejection.DIMENSIONS)
 
     def set_coordinate(self, coordinate: Coordinate) -> None:
-        """Replace the coordinate; the latency filters and the counters are kept.
+        """Replace the local coordinate; the stored round trip times and the counters are kept.
 
         Raises:
-            InvalidCoordinate: `coordinate` belongs to another space or is out of range.
+            InvalidCoordinate: `coordinate` has a different `space` name or number of dimensions, or
+                a field that is out of range.
         """
         check_coordinate(coordinate, "coordinate")
         self._check_own(coordinate, self._rule.check)
         self._rule.replace(coordinate)
 
     def _check_own(self, own: Coordinate, check_fields: Callable[[Coordinate], None]) -> None:
-        """Validate a new local coordinate; count and raise `InvalidCoordinate` if it is invalid."""
+        """Validate a new local coordinate.
+
+        If the coordinate is invalid, count the rejection in `stats` and raise `InvalidCoordinate`.
+        """
         try:
             self._check_space(own)
             check_fields(own)
@@ -178,17 +186,19 @@ class Client:
     def restore(self, memory: Memory, *, age: float) -> None:
         """Restore the state that `export` returned before a restart.
 
-        The saved coordinate must pass the default profile's range checks, even in Serf's profile.
-        Its error estimate is raised to at least 0.3, and grows by 0.1 per hour of `age`, so that
-        new samples quickly correct a bad coordinate. The saved round trip times are dropped if
-        `age` exceeds one hour.
+        Every field of the saved coordinate must be within its valid range, even with
+        `Config.serf()`, which does not check the ranges of peers' coordinates. The coordinate's
+        error estimate is raised to at least 0.3, and grows by 0.1 per hour of `age`, so that new
+        samples quickly correct a bad coordinate. The saved round trip times are dropped if `age`
+        exceeds one hour.
 
         Args:
             memory: The result of `export`.
             age: Seconds since the export, >= 0, on the caller's clock.
 
         Raises:
-            InvalidCoordinate: The saved coordinate belongs to another space or is out of range.
+            InvalidCoordinate: The saved coordinate has a different `space` name or number of
+                dimensions, or a field that is out of range.
             ValueError: `age` is negative or not finite.
         """
         if not isinstance(memory, Memory):

@@ -1,4 +1,4 @@
-"""Configuration of a client: two profiles, validated on construction."""
+"""The configuration of a Vivaldi client, with a default profile and a Serf-compatible profile."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ class Config:
     """Parameters of one client; `Config()` is the default profile, `Config.serf()` is Serf's.
 
     A space is a set of nodes whose coordinates are comparable, such as one LAN pool. All nodes of a
-    space must have the same `dimensions`. They should have the same `error_max` and `rtt_max`,
-    because each node rejects coordinates beyond its own bounds (see `SteadyRule`). Nodes with
-    different profiles interoperate. The constants of the default profile were chosen by
+    space must have the same `dimensions`. The nodes should also have the same `error_max` and
+    `rtt_max`, because each node rejects coordinates beyond its own bounds (see `SteadyRule`). Nodes
+    with different profiles interoperate. The constants of the default profile were chosen by
     measurement.
 
     Attributes:
@@ -36,7 +36,8 @@ class Config:
             0 < ce <= 1. Serf: 0.25.
         position_step: The maximum step towards a sample, as a fraction of the residual (measured
             RTT minus estimated RTT). The paper calls it cc; 0 < cc <= 1. Serf: 0.25.
-        height_min: The minimum height, in seconds; >= 0. Serf: 10 microseconds.
+        height_min: The minimum height of a coordinate (the latency of the node's access link), in
+            seconds; >= 0. Serf: 10 microseconds.
         filter_window: The number of round trip times stored per peer; 0 to 1024, and 0 means no
             filter. Serf: 3.
         filter_percentile: The percentile of a peer's stored round trip times that is used as the
@@ -46,8 +47,8 @@ class Config:
             whose height or adjustment exceeds this value. Serf: 10.
         peers_max: The maximum number of peers whose round trip times are stored; 1 to 2**30. Serf:
             no bound.
-        space: The name of the space, such as "lan" or "wan". Coordinates of other spaces are
-            rejected.
+        space: The name of the coordinate space, such as "lan" or "wan". Coordinates with a
+            different space name are rejected.
         clock_resolution: The resolution of the clock that measures round trips, in seconds; from a
             nanosecond to rtt_max. Shorter round trips are rounded up to this value. Default profile
             only.
@@ -57,10 +58,12 @@ class Config:
             position; 0 <= centring < 0.05. The subtraction keeps the centroid of all nodes at the
             origin. The effective value is at most a twentieth of `position_step`. Default profile
             only.
-        adjustment_window: Number of residuals averaged for the adjustment term; 0 to 1024, and 0
-            means no adjustment. Serf profile only. Serf: 20.
+        adjustment_window: The number of recent residuals (measured RTT minus unadjusted estimate)
+            that are averaged to compute `Coordinate.adjustment`; 0 to 1024, and 0 means no
+            adjustment. Serf profile only. Serf: 20.
         gravity_rho: Each update pulls the coordinate towards the origin by (distance from the
-            origin / `gravity_rho`) squared. In seconds; > 0. Serf profile only. Serf: 150.
+            origin / `gravity_rho`) squared. `gravity_rho` is in seconds, and must be > 0. Serf
+            profile only. Serf: 150.
 
     Raises:
         ValueError: A field is out of its range, or `profile` or `space` has the wrong type; the

@@ -1,7 +1,7 @@
 """A network coordinate: a node's position, its error estimate, and the distance formula.
 
 This module owns the distance formula, its confidence band, and the two encodings that Serf and
-Consul use. It is independent of samples and update rules.
+Consul use. This module does not depend on the rules that update a coordinate.
 
 Source: serf/coordinate (fields, distance), serf's ping delegate (payload), Consul's HTTP API
 (field names in JSON); Lee et al. for the adjustment term, Vivaldi (2004) for the height.
@@ -59,11 +59,11 @@ class Coordinate:
         vector: The Euclidean part, in seconds, as a tuple of length `dimensions`.
         error: The node's estimate of its own error, as a fraction of the round trip time; 0.0 is
             perfect, and a node without samples has 1.5.
-        adjustment: Seconds added to each distance estimate; may be negative. Only Serf's profile
-            produces a non-zero adjustment.
+        adjustment: Seconds added to each distance estimate; may be negative. Only a client with
+            `Config.serf()` produces a non-zero adjustment.
         height: The latency of the node's access link to the network core, in seconds; > 0.
-        space: The name of the space, such as "lan" or "wan", which is not sent to peers. Distances
-            are defined only between coordinates of the same space.
+        space: The name of the coordinate space, such as "lan" or "wan". The name is not sent to
+            peers. Distances are defined only between coordinates of the same space.
     """
 
     __slots__ = ("adjustment", "error", "height", "space", "vector")
@@ -127,7 +127,8 @@ class Coordinate:
             The estimate in seconds. It is >= 0 if both heights are >= 0.
 
         Raises:
-            IncompatibleCoordinates: The two coordinates belong to different spaces.
+            IncompatibleCoordinates: The two coordinates have different `space` names or numbers of
+                dimensions.
 
         Complexity: O(dimensions).
         Source: serf/coordinate DistanceTo, without its rounding to nanoseconds.
@@ -154,7 +155,8 @@ class Coordinate:
             The distance that the vector moved plus the change in height, in seconds.
 
         Raises:
-            IncompatibleCoordinates: The two coordinates belong to different spaces.
+            IncompatibleCoordinates: The two coordinates have different `space` names or numbers of
+                dimensions.
         """
         if not self.is_compatible_with(other):
             raise IncompatibleCoordinates(
@@ -189,7 +191,8 @@ class Coordinate:
             space: The name of the peer's space, which the payload does not contain.
 
         Raises:
-            DecodeError: The payload is empty, has another version, or is not a coordinate.
+            DecodeError: The payload is empty or too long, has an unsupported version byte, or does
+                not contain a coordinate.
         """
         if not payload:
             raise DecodeError("the ping payload is empty")
@@ -260,12 +263,13 @@ def confidence_band(
     """Return the confidence band around `estimate`, given the errors of both nodes.
 
     The relative error of a pair is the root mean square of both nodes' errors, multiplied by
-    `factor`. The band is wider above the estimate, because round trip times have no upper bound.
+    `factor`. The band extends further above the estimate than below, because round trip times have
+    no upper bound.
 
     Args:
         estimate: The estimated round trip time in seconds; >= 0.
-        error: Error of one coordinate, >= 0.
-        other_error: Error of the other coordinate, >= 0.
+        error: The relative error estimate (`Coordinate.error`) of one node; >= 0.
+        other_error: The relative error estimate of the other node; >= 0.
         factor: Width of the band in multiples of the error; > 0.
 
     >>> confidence_band(0.1, 0.25, 0.25, factor=4.0)

@@ -35,7 +35,9 @@ class DecodeError(VivaldiError):
 
 
 class SampleRejected(VivaldiError):
-    """A sample was rejected; the client is unchanged, except for its counters.
+    """`Client` rejected a peer's coordinate or a measured round trip time.
+
+    The client is unchanged, except for its rejection counters.
 
     Attributes:
         reason: The reason for the rejection.

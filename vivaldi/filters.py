@@ -1,7 +1,8 @@
 """Latency filters, which reduce each peer's last few round trip times to one value.
 
-The filters store at most `window` floats for each of at most `peers_max` peers. At that limit, a
-new peer replaces the peer that was added first. This module is independent of coordinates.
+The filters store at most `window` floats for each of at most `peers_max` peers. When `peers_max`
+peers are stored, a new peer replaces the peer that was added first. This module is independent of
+coordinates.
 
 Source: serf/coordinate latencyFilter (median of 3); Ledlie (2006), moving percentile.
 """
@@ -19,8 +20,8 @@ class LatencyFilters:
 
     Attributes:
         window: The number of samples stored per peer; >= 0, and 0 disables the filter.
-        percentile: The percentile of the samples to return; 0 <= percentile < 1, and 0.5 is the
-            upper median.
+        percentile: The percentile of a peer's stored round trip times that `push` returns; 0 <=
+            percentile < 1, and 0.5 is the upper median.
         peers_max: The maximum number of peers; >= 1.
     """
 
@@ -87,7 +88,7 @@ class LatencyFilters:
         self._samples.pop(peer, None)
 
     def export(self) -> tuple[tuple[str, tuple[float, ...]], ...]:
-        """Return each peer with its samples, in the order in which the peers became known."""
+        """Return each peer's name and stored round trip times, in the peers' insertion order."""
         return tuple([(peer, tuple(samples)) for peer, samples in self._samples.items()])
 
     def restore(self, round_trips: Sequence[tuple[str, tuple[float, ...]]], rtt_max: float) -> None:

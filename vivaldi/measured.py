@@ -4,7 +4,8 @@ The table must be a square matrix. Numbers may be separated by white space, comm
 tabs, and have decimal points or decimal commas; the first row and column may be names. Ambiguous
 input is rejected.
 
-A pair that was not measured is missing: its cell is empty, or -1, `nan`, `inf`, `NA` or `-`.
+For a pair of nodes that was not measured (a missing pair), the cell is empty or contains -1, `nan`,
+`inf`, `NA` or `-`.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ from typing import Final, TypeAlias
 
 __all__ = ["read_table"]
 
-#: A missing pair is None and not `nan`, so that two parses of the same text can compare equal.
+#: A row of round trip times. An unmeasured pair of nodes is None and not `nan`, so that two parses
+#: of the same text can compare equal.
 _Row: TypeAlias = list[float | None]
 _Cells: TypeAlias = list[tuple[int, list[str]]]
 
@@ -79,7 +81,7 @@ def read_table(text: str) -> tuple[tuple[tuple[float, ...], ...], tuple[str, ...
 
 
 def _read_plain(lines: Sequence[tuple[int, str]]) -> list[_Row] | None:
-    """Return the rows of whitespace-separated numbers; None if the text has anything else."""
+    """Parse a square matrix of whitespace-separated numbers; return None for any other format."""
     rows: list[_Row] = []
     for number, line in lines:
         try:
@@ -93,7 +95,10 @@ def _read_plain(lines: Sequence[tuple[int, str]]) -> list[_Row] | None:
 
 
 def _time(value: float, line: int) -> float | None:
-    """Return `value` if it is a time, or None if it marks a missing pair."""
+    """Return `value` if it is a valid round trip time, or None if it is -1, NaN or infinite.
+
+    For any other negative value, raise `ValueError` with the line number `line`.
+    """
     if value >= 0.0 and isfinite(value):
         return value
     if value < 0.0 and value != -1.0 and isfinite(value):
@@ -107,8 +112,9 @@ def _time(value: float, line: int) -> float | None:
 def _read_filled(lines: Sequence[tuple[int, str]]) -> tuple[list[_Row], tuple[str, ...]]:
     """Return the rows and names of a delimited table, skipping empty rows if necessary.
 
-    Spreadsheets write rows of only separators below a table. Such a row may also be a node without
-    measurements, so the first attempt keeps these rows.
+    Spreadsheets write rows that contain only separators below a table. An empty row may also
+    represent a node without measurements, so empty rows are skipped only if parsing fails with them
+    included.
     """
     filled = [(number, line) for number, line in lines if line.strip(",;\t ")]
     try:
@@ -199,7 +205,10 @@ def _square(table: _Cells, decimal: str) -> tuple[list[_Row], tuple[str, ...]]:
 
 
 def _header(table: _Cells, decimal: str) -> list[str] | None:
-    """Return the first row if it contains names; column numbers are treated as names."""
+    """Return the first row if it is a header of node names, and None otherwise.
+
+    Consecutive column numbers, starting at 0 or 1, also count as a header.
+    """
     (_, first), rest = table[0], table[1:]
     if first[1:] and not any(_is_number(cell, decimal) for cell in first if cell):
         return first
@@ -220,7 +229,7 @@ def _is_number(cell: str, decimal: str) -> bool:
 
 
 def _value(cell: str, decimal: str, line: int) -> float | None:
-    """Return the time in a cell, None if it is missing."""
+    """Return the round trip time in a table cell, or None if the cell marks an unmeasured pair."""
     if cell.lower() in _MISSING:
         return None
     if _NUMBERS[decimal].fullmatch(cell.replace("\u2212", "-")) is None:

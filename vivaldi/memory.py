@@ -1,10 +1,10 @@
 """The state that a node persists across restarts: its coordinate and recent round trip times.
 
 Serf stopped writing coordinates into its snapshot (serf #489), because a bad coordinate survived
-every restart. Three rules prevent that problem here. Every field of a restored coordinate must be
-within its valid range. The coordinate's error estimate is raised to at least `ERROR_RESTORED_MIN`,
-so that new samples can correct the coordinate. The error estimate also grows with the age of the
-saved state.
+every restart. Three rules keep a bad coordinate from persisting here. Every field of a restored
+coordinate must be within its valid range. The coordinate's error estimate is raised to at least
+`ERROR_RESTORED_MIN`, so that new samples can correct the coordinate. The error estimate also grows
+with the age of the saved state.
 """
 
 from __future__ import annotations
@@ -26,7 +26,10 @@ a `Version` key is read as version 1.
 """
 
 ERROR_RESTORED_MIN = 0.3
-"""Minimum error of a restored coordinate; about ten samples confirm or correct the position."""
+"""The minimum error estimate of a restored coordinate.
+
+With this error estimate, about ten round trip samples confirm or correct the restored position.
+"""
 
 ERROR_PER_HOUR = 0.1
 """The amount added to a saved coordinate's error estimate for each hour since the export."""
@@ -62,8 +65,8 @@ class Memory:
         """Create a `Memory` from a mapping that `to_json` returned.
 
         Raises:
-            DecodeError: `fields` is not such a mapping, or has a newer format version. This method
-                does not check value ranges; `Client.restore` does.
+            DecodeError: `fields` does not have the format that `to_json` returns, or has a newer
+                format version. This method does not check value ranges; `Client.restore` does.
         """
         if not isinstance(fields, Mapping) or not isinstance(fields.get("Space"), str):
             raise DecodeError("saved state must be a map of Coordinate, Space and RoundTrips")
@@ -103,7 +106,7 @@ def aged(memory: Memory, *, age: float, error_max: float) -> Memory:
     Args:
         memory: The exported state.
         age: Seconds since the export; >= 0.
-        error_max: Upper bound of the restored error.
+        error_max: The upper bound of the returned coordinate's error estimate.
 
     Raises:
         ValueError: `age` is negative or not finite.

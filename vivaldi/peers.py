@@ -3,8 +3,8 @@
 The table holds the last coordinate of each peer. A distance estimate does not indicate whether the
 peer is reachable.
 
-Source: Consul's `?near=` sorting and its order of datacenters; serf issues #730 and #761 request
-the other features.
+Source: Consul's `?near=` sorting and its order of datacenters; Serf's issues #730 and #761 request
+the remaining features of `Peers`.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from vivaldi.errors import IncompatibleCoordinates, InvalidCoordinate, Rejection
 
 
 class Peers:
-    """The known coordinates of one space, by the peer's name.
+    """A table that maps peer names to network coordinates, all of the same coordinate space.
 
-    Peers are kept in the order in which they were added; that order breaks ties. A peer without a
-    coordinate has an infinite distance.
+    Peers are kept in the order in which they were added; peers at equal distances are ranked in
+    that order. A peer without a coordinate has an infinite distance.
 
     Args:
         space: The name of the space that all coordinates belong to.
@@ -53,7 +53,7 @@ class Peers:
         return self._coordinates.get(_check_name(peer))
 
     def put(self, peer: str, coordinate: Coordinate | None, *, datacenter: str = "") -> None:
-        """Add a peer, or replace its entry without changing its position in the order.
+        """Add a peer, or update a known peer, which keeps its position in the insertion order.
 
         Args:
             peer: Name of the peer.
@@ -95,15 +95,16 @@ class Peers:
 
         Args:
             origin: The coordinate from which distances are measured.
-            peers: Names to rank, in the order that breaks ties; unknown names are ranked last. None
-                means all peers of the table.
+            peers: The names of the peers to rank. Peers at equal distances keep their order in
+                `peers`, and unknown names are ranked last. None means all peers of the table.
 
         Returns:
             Each peer's name and distance in seconds. The distance is infinite for a peer without a
             coordinate.
 
         Raises:
-            IncompatibleCoordinates: `origin` belongs to another space.
+            IncompatibleCoordinates: The `space` or `dimensions` of `origin` differs from the
+                table's.
 
         Complexity: O(n log n); 10,000 peers take a few milliseconds.
         """
@@ -137,7 +138,8 @@ class Peers:
         """Return up to `count` of the nearest peers that have a coordinate.
 
         Raises:
-            IncompatibleCoordinates: `origin` belongs to another space.
+            IncompatibleCoordinates: The `space` or `dimensions` of `origin` differs from the
+                table's.
             ValueError: `count` is negative.
         """
         if count < 0:
@@ -148,22 +150,24 @@ class Peers:
         """Return the peers at most `rtt` seconds away, the nearest first.
 
         Raises:
-            IncompatibleCoordinates: `origin` belongs to another space.
+            IncompatibleCoordinates: The `space` or `dimensions` of `origin` differs from the
+                table's.
         """
         return [pair for pair in self.rank(origin) if pair[1] <= rtt and pair[1] < inf]
 
     def datacenters(self, origin: Coordinate, *, own: str | None = None) -> list[tuple[str, float]]:
         """Return the datacenters sorted by the median distance of their peers, as Consul does.
 
-        The upper median is used. Peers without a coordinate are ignored, and a datacenter that has
-        only such peers comes last. Datacenters with equal distances are sorted by name.
+        The upper median is used. Peers without a coordinate are ignored, and a datacenter in which
+        no peer has a coordinate comes last. Datacenters with equal distances are sorted by name.
 
         Args:
             origin: The coordinate from which distances are measured.
             own: The local datacenter, if any. Its distance is treated as zero.
 
         Raises:
-            IncompatibleCoordinates: `origin` belongs to another space.
+            IncompatibleCoordinates: The `space` or `dimensions` of `origin` differs from the
+                table's.
         """
         members: dict[str, list[float]] = {name: [] for name in self._datacenters.values()}
         for peer, seconds in self.rank(origin):

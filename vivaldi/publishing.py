@@ -18,22 +18,22 @@ from vivaldi.coordinate import Coordinate
 
 
 class Publisher:
-    """Decides for one node which of its coordinates to publish.
+    """Decides when a node's coordinate has changed enough to be stored in a service catalog.
 
-    The first coordinate is always published, and so is a coordinate of a different space. Other
-    coordinates are published in two cases. In the first case, the coordinate has moved by more than
-    `distance_min`, and also by more than `share` times the norm of the last published coordinate.
-    The movement is the sum of the changes in vector, height and adjustment. The norm approximates
-    the typical distance to other nodes, because the default profile keeps the centroid at the
-    origin. In the second case, the error has changed by more than 0.05 plus half of the published
-    error.
+    The first coordinate is always published, and so is a coordinate whose space or dimensions
+    differ from the last published coordinate. Other coordinates are published in two cases. In the
+    first case, the coordinate has moved by more than `distance_min`, and also by more than `share`
+    times the norm of the last published coordinate. The movement is the sum of the changes in
+    vector, height and adjustment. The norm approximates the typical distance to other nodes,
+    because the default profile keeps the centroid at the origin. In the second case, the error
+    estimate has changed by more than the sum of 0.05 and half of the last published error estimate.
 
     Args:
-        share: The movement threshold as a fraction of the norm; > 0. Movement below the threshold
-            is not published, and adds at most this fraction to the error of estimates that use the
-            published coordinate.
-        distance_min: The minimum movement in seconds; >= 0. Consul's maintainers suggested 50
-            microseconds.
+        share: The movement threshold as a fraction of the last published coordinate's distance from
+            the origin (`Coordinate.norm`); > 0. Movement below the threshold is not published, and
+            adds at most this fraction to the error of estimates that use the published coordinate.
+        distance_min: The distance in seconds that a coordinate must move before the movement is
+            published; >= 0. Consul's maintainers suggested 50 microseconds.
 
     Raises:
         ValueError: An argument is out of range.

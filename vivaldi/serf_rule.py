@@ -1,4 +1,4 @@
-"""Serf's update rule, bit for bit; `Config.serf()` selects it.
+"""Serf's coordinate update rule, with bit-identical results; `Config.serf()` selects the rule.
 
 An update filters the RTT, applies the spring force, updates the adjustment, applies gravity, and
 resets a coordinate that is no longer finite. The rule keeps Serf's weaknesses too, because a node
@@ -29,7 +29,7 @@ from vivaldi.stats import Stats
 from vivaldi.vectors import SAME_PLACE, difference, distance, moved, random_direction
 
 FLOOR = 1e-6
-"""Minimum round trip time in seconds, and minimum sum of two errors."""
+"""The lower bound for two divisors: the RTT in seconds, and the sum of both nodes' errors."""
 
 NANOSECONDS_END = float(1 << 63)
 """A distance of at least this many nanoseconds overflows a Go duration to `OVERFLOWN` (amd64)."""
@@ -42,7 +42,11 @@ blank: Callable[[type[Coordinate]], Coordinate] = object.__new__
 
 
 class SerfRule:
-    """The state of one Serf node: coordinate, adjustment window, latency filters."""
+    """Updates one node's coordinate exactly as Serf does.
+
+    The object holds the coordinate, the recent residuals from which the adjustment is computed, and
+    each peer's recent round trip times.
+    """
 
     def __init__(self, config: Config, rng: Random, stats: Stats) -> None:
         self._config = config
@@ -76,7 +80,7 @@ class SerfRule:
 
     @property
     def working(self) -> Coordinate:
-        """The coordinate itself, because this rule does no averaging."""
+        """The same value as `coordinate`, because Serf's rule does not smooth the coordinate."""
         return self.coordinate
 
     def check(self, other: Coordinate) -> None:
@@ -89,11 +93,14 @@ class SerfRule:
         self.coordinate = coordinate
 
     def update(self, peer: str, other: Coordinate, rtt: float) -> Coordinate:
-        """Apply one sample of the same space and dimensions, and return the new coordinate.
+        """Update the coordinate from a peer's coordinate and RTT, and return the new coordinate.
 
-        This method is `_update_any`, unrolled for eight dimensions and for samples that need no
-        special case. It gives bit-identical results in half the time. Each statement assigns at
-        most three variables, because CPython would build a tuple for more.
+        The caller must have checked that `other` has the local space and dimensions.
+
+        This method is a copy of `_update_any` that is unrolled for eight dimensions; unusual
+        samples fall back to `_update_any`. The unrolled code gives bit-identical results in half
+        the time. Each statement assigns at most three variables, because CPython would build a
+        tuple for more.
         """
         own = self.coordinate
         if len(other.vector) != 8:
@@ -175,7 +182,11 @@ class SerfRule:
         return self._apply_gravity(Coordinate(own.vector, error, adjustment, own.height, own.space))
 
     def _adjust(self, residual: float) -> float:
-        """Add a residual to the window, and return the adjustment: half the window's mean."""
+        """Record `residual` (measured minus estimated RTT), and return the new adjustment.
+
+        The adjustment is half the mean of the last `Config.adjustment_window` residuals, in
+        seconds.
+        """
         older = self._older
         if not older:
             return self.coordinate.adjustment
@@ -189,7 +200,10 @@ class SerfRule:
         return adjustment
 
     def _apply_gravity(self, own: Coordinate) -> Coordinate:
-        """Pull `own` towards the origin, then store and return it; reset it if it is not finite."""
+        """Pull `own` towards the origin, and store and return the result as the local coordinate.
+
+        A result that is not finite is replaced with the initial coordinate.
+        """
         config = self._config
         pull = estimated(self._origin, own) / config.gravity_rho
         pull *= -pull
@@ -222,8 +236,8 @@ def apply_force(
             times the sum of both heights, divided by the distance between the vectors.
         other: A coordinate of the same space and dimensions.
         height_min: The minimum height, in seconds.
-        rng: Chooses the direction if both coordinates have the same position. The height is then
-            unchanged.
+        rng: Chooses the direction if both coordinates have the same position. In that case, the
+            height is unchanged.
 
     Source: serf/coordinate ApplyForce.
 

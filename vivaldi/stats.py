@@ -1,4 +1,4 @@
-"""Counters of a client."""
+"""The counters of a Vivaldi `Client`: accepted samples, rejected samples and resets."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class Stats:
 
     Attributes:
         updates: The number of accepted samples.
-        zero_rtts: Samples accepted with a round trip time of exactly zero.
+        zero_rtts: The number of accepted samples with a round trip time of exactly zero.
         resets: The number of times that the local coordinate became invalid and was reset.
         rejected: The number of rejected samples and coordinates for each `Rejection`. Every reason
             is a key, even if its count is 0.

@@ -52,7 +52,7 @@ from vivaldi.vectors import (
 )
 
 ERROR_MIN = 0.005
-"""Lower bound of the local error estimate; a node with zero error would never move again."""
+"""The lower bound of the local error estimate; at zero error, the coordinate would freeze."""
 
 CLAIM_MIN = 0.05
 """A peer's reported error is raised to at least this value."""
@@ -61,10 +61,16 @@ WRONG_MAX = 2.0
 """Upper bound of one sample's relative error, before it is averaged into the local error."""
 
 NEAR_MAX = 3.0
-"""Upper bound of the step weight that favours nearby peers: typical RTT / sampled RTT."""
+"""The upper bound of the factor that enlarges steps for samples from nearby peers.
+
+The factor is the node's average RTT divided by the sampled RTT.
+"""
 
 DOUBT_SCALE = 2.0
-"""A sample gets half weight if its relative residual is this many times the local error."""
+"""A sample gets half weight if its relative residual is this many times the local error.
+
+The relative residual is |sampled RTT - estimated RTT| / (sampled RTT + average RTT).
+"""
 
 DOUBT_ERROR_MIN = 0.15
 """When a sample's weight is computed, the local error is raised to at least this value."""
@@ -73,10 +79,16 @@ DOUBT_MIN = 0.3
 """The minimum weight of a sample in the update of the local error, even for an outlier."""
 
 LOST = 1.0
-"""A node gives all samples full weight if its error is at least this or 2/3 of `error_max`."""
+"""The local error estimate at or above which a node gives outliers full weight.
+
+If 2/3 of `Config.error_max` is smaller than `LOST`, the smaller value is the threshold.
+"""
 
 STEP_MIN, STEP_MAX = 0.25, 0.8
-"""Bounds of the base step size, which is the local error clamped to this range."""
+"""The bounds of the step size before weighting, as a fraction of the sample's residual.
+
+The step size before weighting is the local error estimate, clamped to these bounds.
+"""
 
 TYPICAL_SHARE = 0.1
 """Weight of a sample in the moving average of round trip times."""
@@ -88,23 +100,32 @@ A peer's longer vector is rejected. If the local vector becomes longer, the coor
 """
 
 FOLLOWED_SAMPLES = 20
-"""Limits how fast the published coordinate follows the working coordinate.
+"""Limits how fast the smoothed coordinate, which peers receive, follows the unsmoothed one.
 
-Each update moves the published coordinate by a fraction of the way. That fraction is at most this
-value divided by the sample count, but never less than `Config.averaging`.
+Each update moves the smoothed coordinate a fraction of the way towards the unsmoothed (working)
+coordinate. That fraction is at most `FOLLOWED_SAMPLES` divided by the sample count, but never less
+than `Config.averaging`.
 """
 
 SAMPLES_MAX = 400
-"""The upper limit of the sample count.
+"""The upper limit of the sample count, which controls how strongly the coordinate is smoothed.
 
 While the local error is at least `LOST`, each sample reduces the count by `FOLLOWED_SAMPLES`.
 """
 
 SETTLED = 0.1
-"""Below this local error, centring weakens quadratically, to avoid biasing exact estimates."""
+"""The local error estimate below which the centring correction weakens quadratically.
+
+Centring keeps the centroid of all nodes at the origin, but would bias estimates that are already
+accurate.
+"""
 
 CENTRING_REACH = 10.0
-"""Centring is scaled down for a peer that is more than this many RTTs from the origin."""
+"""The centring correction is reduced for a peer more than this many RTTs from the origin.
+
+Centring subtracts a fraction of the peer's position, to keep the centroid of all nodes at the
+origin.
+"""
 
 
 def check_ranges(other: Coordinate, config: Config) -> None:
@@ -123,7 +144,10 @@ def check_ranges(other: Coordinate, config: Config) -> None:
 
 
 class SteadyRule:
-    """The state of one node: working and published coordinate, latency filters.
+    """Updates one node's coordinate with the default rule.
+
+    Samples move an internal (working) coordinate. Peers receive a moving average of the working
+    coordinate (the published coordinate).
 
     Attributes:
         coordinate: The published coordinate, which is sent to peers.
@@ -157,7 +181,7 @@ class SteadyRule:
 
     @property
     def working(self) -> Coordinate:
-        """The working coordinate. Samples move it, and the published coordinate follows it."""
+        """The unsmoothed coordinate that samples move; `coordinate` is its moving average."""
         return Coordinate(self._vector, self._error, 0.0, self._height, self._config.space)
 
     def replace(self, coordinate: Coordinate) -> None:
@@ -172,7 +196,10 @@ class SteadyRule:
         check_ranges(other, self._config)
 
     def update(self, peer: str, other: Coordinate, rtt: float) -> Coordinate:
-        """Apply one sample of the same space and dimensions, and return the new coordinate."""
+        """Update the coordinate from a peer's coordinate and RTT, and return the new coordinate.
+
+        The caller must have checked that `other` has the local space and dimensions.
+        """
         config = self._config
         rtt_max = config.rtt_max
         other_error, other_height = other.error, other.height
@@ -272,7 +299,7 @@ class SteadyRule:
         return (step if step < self._step_max else self._step_max), trust
 
     def _publish(self) -> Coordinate:
-        """Move the published coordinate towards the working coordinate, and return it."""
+        """Move the smoothed `coordinate` towards the unsmoothed `working`; return `coordinate`."""
         config = self._config
         error = self._error
         vector, height = self._vector, self._height

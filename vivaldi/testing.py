@@ -71,7 +71,7 @@ class LatencyModel(Protocol):
 
 @attrs.frozen
 class Matrix:
-    """Constant round trip times.
+    """A latency model in which each pair of nodes has a constant round trip time.
 
     Attributes:
         rows: The round trip times in seconds, as `size` tuples of length `size`. An unmeasured pair
@@ -88,11 +88,11 @@ class Matrix:
         return len(self.rows)
 
     def truth(self, i: int, j: int) -> float:
-        """Return the matrix entry, in seconds."""
+        """Return the round trip time from node `i` to node `j` in seconds; `nan` if unmeasured."""
         return self.rows[i][j]
 
     def sample(self, i: int, j: int, turn: int, rng: Random) -> float | None:  # noqa: ARG002 - the protocol's
-        """Return the matrix entry in seconds, or None if the entry is missing."""
+        """Return the round trip time from node `i` to node `j` in seconds; None if unmeasured."""
         rtt = self.rows[i][j]
         return None if isnan(rtt) else rtt
 
@@ -124,7 +124,10 @@ class Jittered:
         return self.model.truth(i, j)
 
     def sample(self, i: int, j: int, turn: int, rng: Random) -> float | None:
-        """Return a noisy sample; each call draws three random numbers from `rng`."""
+        """Return the RTT in seconds from `i` to `j` with noise added; None if the ping is lost.
+
+        Each call takes three random numbers from `rng`.
+        """
         lost, spike, delay = rng.random(), rng.random(), rng.random()
         rtt = self.model.sample(i, j, turn, rng)
         if rtt is None or lost < self.loss:
@@ -133,7 +136,9 @@ class Jittered:
 
 
 class Stream:
-    """A time series of matrices; each link's true round trip time is its median over time.
+    """A latency model that replays a time series of round trip time matrices.
+
+    The true round trip time of each link is the link's median over all matrices.
 
     Args:
         slices: Square matrices of equal size, in seconds, with `nan` for unmeasured pairs. A link's
@@ -152,7 +157,7 @@ class Stream:
         }
 
     def truth(self, i: int, j: int) -> float:
-        """Return the median over all slices and both directions."""
+        """Return the median RTT in seconds between `i` and `j`, over all times and directions."""
         return self._medians.get((min(i, j), max(i, j)), 0.0)
 
     def sample(self, i: int, j: int, turn: int, rng: Random) -> float | None:  # noqa: ARG002 - the protocol's
@@ -162,7 +167,7 @@ class Stream:
 
 
 def _median_known(rtts: Sequence[float]) -> float:
-    """Return the median of the known times, `nan` if there are none."""
+    """Return the median of the values in `rtts` that are not `nan`, or `nan` if all are."""
     known = [rtt for rtt in rtts if not isnan(rtt)]
     return quantile(known, 0.5) if known else nan
 
@@ -237,7 +242,7 @@ def line(nodes: int, spacing: float) -> Matrix:
 
 
 def grid(side: int, spacing: float) -> Matrix:
-    """Return `side` x `side` nodes on a square grid, `spacing` seconds apart."""
+    """Return a model of a `side` x `side` grid, with `spacing` seconds between neighbours."""
     points = [(i // side * spacing, i % side * spacing) for i in range(side * side)]
     return _between(points, [0.0] * len(points))
 
@@ -261,7 +266,10 @@ def clusters(sizes: Sequence[int], *, inside: float, across: float) -> Matrix:
 
 
 def circle_with_height(nodes: int, radius: float) -> Matrix:
-    """Return nodes on a circle, plus node 0 at its centre with a height of `radius`."""
+    """Return a model of `nodes` - 1 nodes on a circle, and node 0 at the circle's centre.
+
+    `radius` is in seconds. Node 0 also has a height (access link latency) of `radius`.
+    """
     angles = [2.0 * pi * i / (nodes - 1) for i in range(1, nodes)]
     points = [(0.0, 0.0)] + [(radius * cos(a), radius * sin(a)) for a in angles]
     return _between(points, [radius] + [0.0] * (nodes - 1))
@@ -288,12 +296,12 @@ CONTINENTS: tuple[tuple[str, float, float, float], ...] = (
 
 
 def internet(nodes: int, rng: Random) -> Matrix:
-    """Return an internet-like model: continents, cables, access links, detours.
+    """Return a latency model that imitates the internet, with nodes on five continents.
 
     Nodes are scattered about 1,000 km around the middle of their continent. A round trip takes 1 ms
     per 66 km of great-circle distance, which is the delay of light in a fibre that is 1.5 times as
     long as that distance. The model adds both access links (log-normal, median 2 ms) and a detour
-    of up to 30 %, chosen separately for each pair. The labels are the continents.
+    of up to 30 %, chosen separately for each pair. Each node's label is the name of its continent.
     """
     places, access, labels = [], [], []
     weights = [share for *_, share in CONTINENTS]
@@ -313,11 +321,12 @@ def internet(nodes: int, rng: Random) -> Matrix:
 
 
 def drift(side: float) -> tuple[Matrix, tuple[tuple[float, float], ...]]:
-    """Return a square of four nodes, `side` seconds apart, and their starting positions.
+    """Return a model of four nodes at the corners of a square, and their starting positions.
 
-    The nodes start near the origin, two of them at the same position. The coordinates converge to a
-    square, but no measurement fixes the square's position, so the square drifts. Measure the drift
-    with `centroid` after many rounds.
+    The square's sides are `side` seconds long, and one corner is the origin. Three nodes start at
+    their own corners, and the fourth node starts at the third node's corner. The coordinates
+    converge to a square, but no measurement fixes the square's position, so the square drifts.
+    Measure the drift with `centroid` after many rounds.
 
     Source: serf/coordinate, TestPerformance_Drift.
 
@@ -338,7 +347,7 @@ class Simulation:
         rng: Chooses peers and drives the model's noise.
         nodes: The number of the model's nodes to use; None means all.
         liars: Maps a node index to a function that returns the false coordinate that the node
-            reports. Such a node never updates its own coordinate.
+            reports. A node in `liars` never updates its own coordinate.
     """
 
     def __init__(
@@ -373,7 +382,7 @@ class Simulation:
 
         Args:
             rounds: The number of rounds.
-            on_update: Called with the node and its new coordinate after each update.
+            on_update: Called with the node's index and its new coordinate after each update.
         """
         self.updates, self.rejected, self.moved = 0, 0, 0.0
         count = len(self.clients)
@@ -423,12 +432,15 @@ def quantile(values: Iterable[float], q: float) -> float:
 def relative_errors(
     coordinates: Sequence[Coordinate], model: LatencyModel, *, among: Sequence[int] | None = None
 ) -> list[float]:
-    """Return |estimate - truth| / truth of each pair i < j whose truth is known and > 0.
+    """Return the relative error of the estimated round trip time for each pair of nodes.
+
+    The relative error is |estimated RTT - true RTT| / true RTT. Pairs whose true RTT is unknown or
+    zero are skipped.
 
     Args:
         coordinates: The coordinate of each node, by node index.
         model: Supplies the true round trip times.
-        among: Nodes to include; None means all.
+        among: The indexes of the nodes to include; None means all nodes.
     """
     nodes = range(len(coordinates)) if among is None else among
     return [
@@ -441,7 +453,7 @@ def relative_errors(
 
 @attrs.frozen
 class Ranking:
-    """How well estimates find the nearest peer.
+    """Statistics on how accurately the coordinates identify each node's nearest peer.
 
     Attributes:
         first: The fraction of nodes whose estimated nearest peer is the true nearest peer.

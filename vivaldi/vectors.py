@@ -1,4 +1,4 @@
-"""Arithmetic on position vectors: tuples of floats, summed from left to right.
+"""Arithmetic on position vectors (tuples of floats); all sums are computed from left to right.
 
 `math.dist`, `math.hypot` and `sum` round differently from one Python version to the next. These
 functions use only operations that IEEE 754 specifies exactly, so the same samples give
@@ -85,7 +85,9 @@ def scaled(a: Vector, factor: float) -> Vector:
 
 
 def moved(a: Vector, apart: Vector, inverse: float, force: float) -> Vector:
-    """Return `a` moved by `force` along `apart`, whose length is `1 / inverse`.
+    """Return `a` moved by the distance `force` in the direction of the vector `apart`.
+
+    `inverse` must be the reciprocal of the length of `apart`.
 
     The unit vector is computed first and then multiplied by `force`, so that the floating-point
     rounding matches Serf's.

@@ -1,7 +1,8 @@
 """Event handlers: scripts that run for each event, with the same input as in Serf.
 
-A script receives the kind of event, its name and the local tags in its environment. It receives the
-members (one per line) or the payload on standard input. For a query, the script's output is the
+A script's environment variables contain the kind of event, the name of a user event or query, and
+the local member's name and tags. Standard input contains the affected members of a membership event
+(one per line), or the payload of a user event or query. For a query, the script's output is the
 response.
 
 Source: serf's cmd/serf/command/agent/event_handler.go and invoke.go; checked against the input of
@@ -26,7 +27,7 @@ from shoal.serf.journal import Journal
 #: The maximum size of a script's output, in bytes. As in Serf, only the end of the output is kept.
 OUTPUT_MAX = 8 * 1024
 
-#: Seconds after which the log warns of a slow script.
+#: A warning is logged if a handler script runs for longer than this many seconds.
 SLOW = 1.0
 
 #: The maximum number of events queued for scripts. Further events are dropped with a warning.
@@ -42,7 +43,7 @@ class Script:
 
 
 def parse_script(text: str) -> tuple[Script, ...]:
-    """Parse a handler specification, and return one `Script` for each filter.
+    """Parse an `-event-handler` value, and return one `Script` for each event filter in it.
 
     The forms are `script`, `kind=script` and `kind,user:name=script`.
 
@@ -66,7 +67,10 @@ def parse_script(text: str) -> tuple[Script, ...]:
 
 
 def environment(happening: Happening, own: Member) -> dict[str, str]:
-    """Return a script's environment variables: the event, and the local name and tags."""
+    """Return the `SERF_*` environment variables for a handler script.
+
+    The variables describe the event `happening`, and the name and tags of the local member `own`.
+    """
     variables = {
         "SERF_EVENT": kind_of(happening),
         "SERF_SELF_NAME": own.name,
@@ -87,7 +91,12 @@ def environment(happening: Happening, own: Member) -> dict[str, str]:
 
 
 def standard_input(happening: Happening) -> bytes:
-    """Return a script's standard input: a line for each member, or the payload as a line."""
+    """Return the standard input for a handler script.
+
+    For a membership event, the input has one line for each affected member. For a user event or
+    query, the input is the payload, with a final newline added to a non-empty payload that lacks
+    one.
+    """
     if not isinstance(happening, MembersChanged):
         payload = happening.payload
         return payload if not payload or payload.endswith(b"\n") else payload + b"\n"
@@ -115,8 +124,8 @@ class Handlers:
     Args:
         scripts: The initial scripts, each with its event filter. `change` replaces the scripts.
         own: Returns the local member.
-        respond: Called with a query's number and the response that a script printed. The callback
-            may raise `ValueError` if the response can't be sent.
+        respond: Called with a query's ID and a script's output, which is the response to the query.
+            The callback may raise `ValueError` if the response can't be sent.
         journal: The log.
     """
 
@@ -134,11 +143,14 @@ class Handlers:
         self._waiting: asyncio.Queue[Happening] = asyncio.Queue(WAITING_MAX)
 
     def change(self, scripts: Sequence[Script]) -> None:
-        """Replace the scripts, starting with the next event."""
+        """Replace the handler scripts; the new scripts apply from the next event onwards."""
         self.scripts = tuple(scripts)
 
     def handle(self, happening: Happening) -> None:
-        """Queue an event for its scripts, after earlier events."""
+        """Queue an event for the handler scripts whose filters match the event.
+
+        If the queue is full, drop the event and log a warning.
+        """
         if not any(script.filter.admits(happening) for script in self.scripts):
             return
         try:
@@ -147,7 +159,7 @@ class Handlers:
             self._journal.warn("agent", f"Dropping event for slow scripts: {title(happening)}")
 
     async def run(self) -> None:
-        """Run scripts until cancelled."""
+        """Run the matching handler scripts for each queued event, until the task is cancelled."""
         while True:
             happening = await self._waiting.get()
             for script in self.scripts:

@@ -14,7 +14,8 @@ from collections.abc import Callable
 #: The levels of `-log-level`, the most detailed first.
 LEVELS = ("TRACE", "DEBUG", "INFO", "WARN", "ERR")
 
-#: The maximum length of a log message. A query's name alone may have 100,000 characters.
+#: The maximum length of a log message in characters; longer messages are truncated. The limit is
+#: needed because a query's name alone may have 100,000 characters.
 LINE_MAX = 16 << 10
 
 #: The number of recent lines that are buffered for replay to new listeners.
@@ -24,10 +25,12 @@ Sink = Callable[[str], None]
 
 
 class Journal:
-    """Buffers recent log lines, and passes each line to the listeners for its level.
+    """The Serf agent's log, which buffers recent lines and passes new lines to listeners.
+
+    Each listener receives only the lines at or above the listener's minimum log level.
 
     Args:
-        clock: Returns the seconds since 1970, for the time at the beginning of each line.
+        clock: Returns the Unix time in seconds, for the timestamp of each log line.
     """
 
     def __init__(self, clock: Callable[[], float] = time.time) -> None:
@@ -37,13 +40,15 @@ class Journal:
         self._listeners = 0
 
     def listen(self, level: str, sink: Sink, *, replay: bool = False) -> int:
-        """Call `sink` with each line at `level` or above; `replay` sends recent lines first.
+        """Register `sink` to be called with each future log line at `level` or above.
+
+        If `replay` is true, first call `sink` with the buffered recent lines at those levels.
 
         Returns:
-            The listener's number, for `change` and `forget`.
+            The listener's ID, to pass to `change` and `forget`.
 
         Raises:
-            ValueError: The level is unknown; the message is Serf's.
+            ValueError: The log level is unknown. The error message is the same as in Serf.
         """
         least = rank(level)
         if replay:
@@ -55,7 +60,7 @@ class Journal:
         return self._listeners
 
     def change(self, listener: int, level: str) -> None:
-        """Change the level of a listener.
+        """Set the minimum log level of the listener whose ID `listen` returned.
 
         Raises:
             ValueError: The level is unknown.
@@ -71,7 +76,7 @@ class Journal:
         self._say("DEBUG", source, text)
 
     def info(self, source: str, text: str) -> None:
-        """Log a normal event."""
+        """Log `text` at level `INFO`; `source` names the component, such as "agent"."""
         self._say("INFO", source, text)
 
     def warn(self, source: str, text: str) -> None:

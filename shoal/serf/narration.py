@@ -39,7 +39,7 @@ WORDS = {
 
 
 def narrate(event: object, journal: Journal) -> None:  # noqa: C901, PLR0912 - a table
-    """Log an event, unless its type is not logged."""
+    """Write the log line for a `SerfAgent` event; ignore event types that have no log line."""
     match event:
         case MembersChanged(change, members):
             for member in members:

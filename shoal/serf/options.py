@@ -1,7 +1,8 @@
-"""The agent's command line and configuration files, with Serf's names.
+"""Parses the Serf agent's flags and configuration files, which use the same names as in Serf.
 
-`Options` has all settings: the key in a configuration file, the type, the default, and the flag if
-there is one. Flags override files, and later files override earlier ones; lists are concatenated.
+Each field of `Options` defines one setting: its name in a configuration file, its type, its
+default, and its command-line flag, if any. Flags override files, and later files override earlier
+ones; lists are concatenated.
 
 The following settings depend on services of the host and are not implemented, so they are rejected:
 multicast DNS discovery, network interfaces by name, syslog and statsd.
@@ -50,8 +51,8 @@ LEFT_OUT = {
 }
 
 #: Flags for which an empty value means the default. Other flags reject an empty value, which nearly
-#: always comes from an unset environment variable. Starting without the intended key or name would
-#: be harmful.
+#: always comes from an unset environment variable. Starting without the intended encryption key or
+#: node name would be harmful.
 MAY_BE_EMPTY = ("advertise", "join", "retry-join", "role", "snapshot", "tags-file")
 
 
@@ -77,8 +78,9 @@ class Options:
 
     Durations are in seconds and sizes are in bytes. None selects Serf's default.
 
-    Attributes have the names and meanings of the keys in a configuration file. The last four
-    attributes are not Serf settings; they come from memberlist's `Config`.
+    Attributes have the names and meanings of the keys in a configuration file. `gossip_interval`,
+    `gossip_nodes`, `push_pull_interval` and `retransmit_mult` are not Serf settings; they come from
+    memberlist's `Config`.
     """
 
     node_name: str = _flag(
@@ -164,18 +166,18 @@ class Options:
 
     @property
     def key(self) -> bytes | None:
-        """The key to encrypt with, if any."""
+        """The gossip encryption key from `-encrypt`, or None if no key was given."""
         return values.read_key(self.encrypt_key) if self.encrypt_key else None
 
     @property
     def scripts(self) -> tuple[Script, ...]:
-        """The event handlers, one for each filter."""
+        """The parsed `event_handlers`, with one `Script` for each event filter of each handler."""
         return tuple(script for text in self.event_handlers for script in parse_script(text))
 
 
 @frozen
 class Setting:
-    """One setting: its key in `Options`, its parser, and its flag and help text, if any."""
+    """One setting: its attribute name in `Options`, its parser, and any flag and help text."""
 
     key: str
     read: values.Read
@@ -195,7 +197,7 @@ SETTINGS = tuple(
 _BY_KEY = {setting.key: setting for setting in SETTINGS}
 _BY_FLAG = {setting.flag: setting for setting in SETTINGS if setting.flag}
 _BOOLEAN_FLAGS = {s.flag for s in SETTINGS if s.read is values.read_flag} | {"disable-compression"}
-#: The flags that do not correspond to a setting.
+#: The command-line flags that have no field in `Options`, each with its help text.
 _OTHER_FLAGS = {
     "disable-compression": "send packets and streams uncompressed",
     "config-file": "read settings from a JSON file; repeatable",
@@ -206,7 +208,7 @@ _OTHER_FLAGS = {
 
 
 def parse(arguments: Sequence[str]) -> Options:
-    """Read the command line and the files that it names.
+    """Return the options from the command line and from the configuration files that it names.
 
     Raises:
         OptionError: The command line or a file is invalid.
@@ -234,7 +236,11 @@ def parse(arguments: Sequence[str]) -> Options:
 
 
 def _flags(arguments: Sequence[str]) -> list[tuple[str, str]]:
-    """Split a command line as Go does: `-flag value`, `-flag=value`, `--flag`."""
+    """Split a command line into (flag, value) pairs, as Go's `flag` package does.
+
+    The accepted forms are `-flag value` and `-flag=value`, with one or two hyphens. A boolean flag
+    without `=` has the value "true".
+    """
     found: list[tuple[str, str]] = []
     rest = list(arguments)
     while rest:
@@ -275,10 +281,10 @@ def _refuse_left_out(where: str, name: str) -> None:
 
 
 def read_file(file: Path) -> dict[str, Any]:
-    """Read one configuration file. The case of its keys doesn't matter, as in Serf.
+    """Read one configuration file. As in Serf, setting names are case-insensitive.
 
     Raises:
-        OptionError: The file can't be read, or has an unknown key.
+        OptionError: The file can't be read, or contains an unknown setting or an invalid value.
     """
     try:
         document = read_json(file, "configuration file", '{"node_name": "web1"}')

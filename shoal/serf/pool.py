@@ -17,7 +17,9 @@ from serfevents import DecodeError, decode_tags
 
 
 def refusal(tags: Mapping[str, str], others: Iterable[Node]) -> str | None:
-    """Return why a pool of these members would reject this member, or None.
+    """Return why a Consul gossip pool would reject the local member, or None if it would not.
+
+    The pool rejects a Consul client if any Consul server in the pool belongs to another datacenter.
 
     Args:
         tags: The local member's tags. The check applies only if the tags identify a Consul client,

@@ -22,7 +22,7 @@ from shoal.serf.service import Service
 
 
 class Process:
-    """One agent as a process.
+    """Runs one Serf agent as an operating system process, with signal handling and RPC.
 
     Args:
         arguments: The command line.
@@ -101,7 +101,7 @@ class Process:
         """Join through the addresses given with `-retry-join`, retrying until a member responds.
 
         Raises:
-            CannotStart: No member has responded after `-retry-max` attempts.
+            CannotStart: No member has responded after the first attempt and `-retry-max` retries.
         """
         options, journal = self.options, self.journal
         seeds = list(filter(None, options.retry_join))
@@ -147,7 +147,10 @@ class Process:
             joining.cancel()
 
     async def _end(self, reason: signal.Signals) -> int:
-        """Leave the cluster, if the options require it for this signal; return the exit code."""
+        """Handle SIGINT or SIGTERM: leave the cluster if the options request a graceful leave.
+
+        Return the exit code, which is 0 after a completed leave and 1 otherwise.
+        """
         options = self.options
         wants = {
             signal.SIGINT: not options.skip_leave_on_interrupt,
@@ -166,7 +169,10 @@ class Process:
         return 1
 
     def _reload(self) -> None:
-        """Read the options again, and apply the options that can change at run time."""
+        """Reload the configuration, and apply the new log level, event handlers and tags.
+
+        The tags are left unchanged if the agent uses a tags file.
+        """
         say("Reloading configuration...")
         try:
             options = parse(self._arguments)

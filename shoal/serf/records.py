@@ -1,6 +1,6 @@
-"""The bodies of the RPC's responses: maps with Serf's field names, in Serf's order.
+"""Builds the response bodies of Serf's RPC protocol, with Serf's field names and field order.
 
-Source: serf's cmd/serf/command/agent/ipc.go; the bodies match 0.9.4.
+Source: serf's cmd/serf/command/agent/ipc.go; the bodies match Serf 0.9.4.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ Body = dict[str, Any]
 
 
 def members(known: Iterable[Member]) -> Body:
-    """Return the response to `members` and `members-filtered`."""
+    """Return the response body for the RPC commands `members` and `members-filtered`."""
     return {"Members": [member(peer) for peer in known]}
 
 
@@ -41,7 +41,7 @@ def member(known: Member) -> Body:
 
 
 def happening(happened: Happening, number: int = 0) -> Body:
-    """Return the record that an event stream sends for one event.
+    """Return the body of the RPC message that delivers one event to a `stream` subscriber.
 
     Args:
         happened: The event.
@@ -69,26 +69,32 @@ def happening(happened: Happening, number: int = 0) -> Body:
 
 
 def log(line: str) -> Body:
-    """Return the record that a monitor sends for one log line."""
+    """Return the body of the RPC message that delivers one log line to a `monitor` subscriber."""
     return {"Log": line}
 
 
 def joined(contacted: int) -> Body:
-    """Return the response to `join`."""
+    """Return the response body for the RPC command `join`, with the number of seeds reached."""
     return {"Num": contacted}
 
 
 def query(kind: str, sender: str = "", payload: bytes | None = None) -> Body:
-    """Return a record of a query's stream: `ack`, `response` or `done`."""
+    """Return the body of an RPC message that reports a query's progress to the querying client.
+
+    `kind` is `ack`, `response` or `done`.
+    """
     return {"From": sender, "Payload": payload, "Type": kind}
 
 
-#: The result of a key command if no member was queried.
+#: The empty result of a gossip keyring command that was rejected before any member was queried.
 NOBODY = KeysAnswered(0, "", 0, 0, 0, (), (), ())
 
 
 def keys(answered: KeysAnswered = NOBODY) -> Body:
-    """Return the response to a key command; only the `list-keys` response contains keys."""
+    """Return the response body for an RPC command that lists or changes gossip encryption keys.
+
+    Only the response to `list-keys` contains the encryption keys.
+    """
     return {
         "Keys": dict(answered.keys) if answered.name == "list-keys" else None,
         "Messages": dict(answered.messages),
@@ -99,6 +105,6 @@ def keys(answered: KeysAnswered = NOBODY) -> Body:
 
 
 def coordinate(known: Coordinate | None) -> Body:
-    """Return the response to `get-coordinate`."""
+    """Return the response body for the RPC command `get-coordinate`."""
     nothing = {"Adjustment": 0.0, "Error": 0.0, "Height": 0.0, "Vec": None}
     return {"Coord": nothing if known is None else known.to_json(), "Ok": known is not None}

@@ -1,4 +1,4 @@
-"""The requests of Serf's RPC: the fields of each command, read from untrusted bytes.
+"""Defines the request fields of each Serf RPC command, and validates the fields from clients.
 
 A request is two msgpack values, a header (`Command`, `Seq`) and, for most commands, a body. As in
 Serf, a missing or nil field is treated as empty, and unknown fields are ignored.
@@ -37,7 +37,10 @@ Read: TypeAlias = Callable[[object, str], Any]
 
 
 def _typed(value: object, name: str, kind: type[_T]) -> _T:
-    """Return a value after checking its type; nil becomes the type's empty value."""
+    """Return `value` if its type is `kind`, or `kind()` if `value` is None (msgpack nil).
+
+    For any other type, raise `BadRequest` with the field name `name`.
+    """
     if value is None:
         return kind()
     if type(value) is not kind:
@@ -89,7 +92,7 @@ _UNSIGNED: Final = _number(0, (1 << 64) - 1)
 
 # --- fields ----------------------------------------------------------------------------------
 
-#: The fields of a header.
+#: The fields of an RPC request's header, each with the function that validates the field.
 HEADER: Final[Mapping[str, Read]] = {"Command": _text, "Seq": _UNSIGNED}
 
 #: The fields of each command's body. A command without fields has no body.
@@ -126,7 +129,9 @@ COMMANDS: Final[Mapping[str, Mapping[str, Read]]] = {
 
 
 def read_fields(value: object, fields: Mapping[str, Read]) -> dict[str, Any]:
-    """Return the fields of a header or a body by their names.
+    """Validate a decoded RPC header or body, and return its field values by field name.
+
+    `fields` maps each field name to the function that validates and converts the field.
 
     Raises:
         BadRequest: The value is not a map, or a field has an invalid value.

@@ -49,7 +49,7 @@ from serfevents import (
 from shoal.serf.coordinates import Coordinates
 from shoal.serf.pool import refusal
 
-#: The error messages for key changes, in Serf's wording.
+#: The error message for each kind of failed gossip keyring change, in Serf's wording.
 KEY_ERRORS = {
     KeyChange.INSTALL: "key size must be 16, 24 or 32 bytes",
     KeyChange.USE: "Requested key is not in the keyring",
@@ -59,11 +59,13 @@ KEY_ERRORS = {
 
 @frozen
 class StoreKeys:
-    """An effect: write the keys to the disk, then call `keys_stored(number)`.
+    """An output of `SerfAgent` that requests the caller to persist the gossip encryption keys.
+
+    After writing the keys to disk, the caller must call `SerfAgent.keys_stored(number, now)`.
 
     Attributes:
-        number: The argument of `keys_stored`.
-        keys: All keys, the primary first.
+        number: The ID of this request, to pass to `SerfAgent.keys_stored`.
+        keys: All gossip encryption keys, with the primary key first.
     """
 
     number: int
@@ -85,22 +87,25 @@ class NotSent:
 
 @frozen
 class WrongPool:
-    """An event: a pool was not joined, because the pool would reject this member.
+    """An event: this member aborted a join, because the Consul gossip pool would reject it.
 
     Attributes:
-        reason: The reason; see `refusal` for the rules.
+        reason: A message that explains the rejection; `shoal.serf.pool.refusal` has the rules.
     """
 
     reason: str
 
 
 class Routing:
-    """The three state machines, and the queue of outputs that have not been routed yet.
+    """The base class of `SerfAgent`, which connects membership, events and coordinates.
+
+    Outputs that are meant for the caller are queued until `SerfAgent.poll` returns them.
 
     Args:
         now: The current time, in seconds of the caller's clock.
         keyring: The encryption keys. The keyring is modified when the cluster changes its keys.
-        stores_keys: Whether each key change emits `StoreKeys`, which must be acknowledged.
+        stores_keys: Whether each keyring change emits `StoreKeys`, which the caller must
+            acknowledge with `keys_stored`.
 
     Attributes:
         events, membership, coordinates: The state machines, which the subclass creates.
@@ -192,7 +197,11 @@ class Routing:
                 events.name_conflict(existing.name, other.address, now)
 
     def _from_events(self, output: serfevents.Output) -> None:  # noqa: C901 - a table
-        """Execute the effects that are meant for `memberlist`, and emit the other outputs."""
+        """Route one `serfevents` output.
+
+        Requests for the gossip layer, such as broadcasts and keyring changes, are executed here.
+        Every other output is queued for the caller of `poll`.
+        """
         membership, now = self.membership, self._now
         match output:
             case Broadcast(number, payload, _, key):
@@ -236,7 +245,10 @@ class Routing:
             self._numbers[number] = theirs
 
     def _fits(self, others: list[Node]) -> bool:
-        """Return whether this member may join a pool that has the given members."""
+        """Return whether a Consul gossip pool with the members `others` would accept this member.
+
+        If the pool would reject this member, also emit `WrongPool`.
+        """
         reason = refusal(self.events.own.tags, others)
         if reason is not None:
             self._outputs.append(WrongPool(reason))
@@ -267,7 +279,8 @@ class Routing:
     def _change_keyring(self, wanted: ChangeKeyring) -> None:
         """Apply a keyring change, and report the result to `serfevents`.
 
-        If the keys must be stored, a successful change emits `StoreKeys` instead of being reported.
+        If `stores_keys` is true, a successful change emits `StoreKeys`, and the result is reported
+        only when the caller calls `keys_stored`.
         """
         keyring, error = self._keyring, ""
         assert keyring is not None

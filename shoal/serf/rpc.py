@@ -1,4 +1,4 @@
-"""Serve Serf's RPC on asyncio: one task for each client, one session for each task.
+"""An asyncio server for Serf's RPC protocol, with one task and one `Session` per connection.
 
 This module handles sockets and back-pressure, and does not interpret requests.
 """
@@ -21,20 +21,22 @@ CLIENTS_MAX = 256
 #: clients from occupying connection slots indefinitely.
 HANDSHAKE_MAX = 10.0
 
-#: The maximum number of bytes buffered for a slow client. Beyond this limit, records are dropped.
+#: The maximum number of bytes buffered for a slow client. Beyond this limit, streamed messages
+#: (events, log lines and query responses) for that client are dropped.
 WAITING_MAX = 4 << 20
 
-#: The maximum number of bytes of one read.
+#: The maximum number of bytes in one read from a client's connection.
 CHUNK = 1 << 16
 
 
 class Client:
-    """One client: its session and its connection.
+    """One connected RPC client, with its protocol state and its TCP connection.
 
     Attributes:
         session: The protocol state of the connection.
         name: The client's address, for the log.
-        monitor: The number of the client's log listener in the journal, if there is one.
+        monitor: The listener ID from `Journal.listen` if the client has subscribed to the log with
+            the `monitor` command; otherwise None.
     """
 
     def __init__(self, session: Session, writer: asyncio.StreamWriter, name: str) -> None:
@@ -54,7 +56,11 @@ class Client:
         self.flush()
 
     def record(self, number: int, body: dict[str, Any]) -> bool:
-        """Send a record of a stream, monitor or query; return False if it had to be dropped."""
+        """Send an event, log line or query result for the request with sequence number `number`.
+
+        If more than `WAITING_MAX` bytes are already buffered for the client, drop the message and
+        return False.
+        """
         if self._writer.transport.get_write_buffer_size() > WAITING_MAX:
             return False
         self.session.answer(number, body=body)
@@ -62,7 +68,7 @@ class Client:
         return True
 
     def flush(self) -> None:
-        """Send the session's pending bytes."""
+        """Write the responses that the `Session` has encoded to the client's connection."""
         data = self.session.take()
         if data and not self._writer.is_closing():
             self._writer.write(data)
@@ -75,7 +81,7 @@ class RpcServer:
     """Accepts RPC connections, and runs a session for each client.
 
     Args:
-        key: The key that clients must send; empty if none is needed.
+        key: The RPC authentication token that clients must send; "" disables authentication.
         execute: Executes a request and sends the response.
         journal: The log.
     """
@@ -124,7 +130,7 @@ class RpcServer:
         task.add_done_callback(self._done)
 
     def _done(self, task: asyncio.Task[None]) -> None:
-        """Remove a client's task, and re-raise its error, which indicates a bug."""
+        """Discard a finished client task, and re-raise any exception, which indicates a bug."""
         self._tasks.discard(task)
         if not task.cancelled():
             task.result()

@@ -18,14 +18,14 @@ from shoal.drivers.asyncio_driver import Driver
 from shoal.serf.agent import SerfAgent
 from shoal.serf.snapshots import SnapshotFile
 
-#: Seconds that a leave may take in addition to the configured timeouts.
+#: The seconds added to the configured timeouts when waiting for a graceful leave to complete.
 LEAVE_MARGIN = 2.0
 
 _T = TypeVar("_T")
 
 
 class Running:
-    """Runs a `SerfAgent` with the asyncio driver; subclasses handle further outputs."""
+    """Runs a `SerfAgent` with the asyncio driver; subclasses extend `_handle`."""
 
     def __init__(self) -> None:
         self._driver: Driver[SerfAgent] | None = None
@@ -35,12 +35,12 @@ class Running:
         self._left = asyncio.Event()
 
     def _running(self) -> Driver[SerfAgent]:
-        """Return the driver."""
+        """Return the asyncio driver that runs the `SerfAgent`, which must have been started."""
         assert self._driver is not None
         return self._driver
 
     async def _drive(self, make: Callable[[Address, float], SerfAgent], at: Address) -> None:
-        """Bind the sockets and run the agent's state machine."""
+        """Bind UDP and TCP sockets to `at`, and start the `SerfAgent` that `make` creates."""
         self._driver = await Driver.start(make, self._on_output, *at)
 
     def _call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
@@ -48,7 +48,7 @@ class Running:
         return self._running().call(method, *args, **options)
 
     async def _join(self, seeds: Sequence[Address], **options: bool) -> JoinFinished:
-        """Exchange state with the given members, and return the outcome."""
+        """Join the cluster through the addresses `seeds`, and return the `JoinFinished` event."""
         number = self._call(self._running().machine.join, seeds, **options)
         self._joins[number] = asyncio.get_running_loop().create_future()
         try:
@@ -57,10 +57,10 @@ class Running:
             self._joins.pop(number, None)
 
     async def _wait_until_left(self, limits: serfevents.Config) -> None:
-        """Wait until a leave is complete, or raise `TimeoutError`.
+        """Wait until this member has finished leaving the cluster, or raise `TimeoutError`.
 
-        The time spent on sending queued events is excluded from the timeout, because the state
-        machine limits that time.
+        The time spent on sending queued events is excluded from the timeout, because `SerfAgent`
+        has its own time limit for sending queued events.
         """
         longest = 2 * limits.broadcast_timeout + limits.leave_propagate_delay + LEAVE_MARGIN
         events = self._running().machine.events
@@ -89,10 +89,10 @@ class Running:
     # --- outputs
 
     def _on_output(self, output: object) -> None:
-        """Queue an output for the next event-loop iteration.
+        """Queue an output of `SerfAgent`, to be handled in the next event-loop iteration.
 
-        An output may refer to a join or query by its number. The delay lets the caller register
-        that number before the output is handled.
+        An output may refer to a join or a query by ID. The delay lets the code that started the
+        join or query register the ID before the output is handled.
         """
         if not self._outputs:
             asyncio.get_running_loop().call_soon(self._handle_outputs)
@@ -107,7 +107,7 @@ class Running:
                 asyncio.get_running_loop().call_soon(self._handle_outputs)
 
     def _handle(self, output: object) -> None:
-        """Pass an output to the snapshot file, or to the call that awaits the output."""
+        """Handle a `SerfAgent` output: append a snapshot record, or complete a join or a leave."""
         match output:
             case JoinFinished(number) if number in self._joins:
                 with suppress(asyncio.InvalidStateError):

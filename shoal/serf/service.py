@@ -1,7 +1,8 @@
 """The running agent: `SerfAgent` on the asyncio driver, with its files, scripts and clients.
 
 This module owns the I/O that `SerfAgent` must not do (sockets, clock, files, processes), and passes
-each event to the calls that wait for it. `commands.py` builds the RPC on the coroutines here.
+each event to the calls that wait for that event. `commands.py` implements the RPC commands with the
+methods of `Service`.
 
 Source: serf's cmd/serf/command/agent/agent.go.
 """
@@ -47,7 +48,7 @@ Listener = Callable[[Happening], None]
 
 
 class Service(Running):
-    """One agent, from startup to shutdown.
+    """A running Serf agent, which owns the sockets, the files and the event handler scripts.
 
     Args:
         options: The agent's settings.
@@ -73,7 +74,7 @@ class Service(Running):
     # --- life --------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Read the files, bind the sockets, and start the agent.
+        """Read the tags, keyring and snapshot files, bind the sockets, and start the agent.
 
         Raises:
             CannotStart: A file is invalid, or the address can't be bound.
@@ -215,7 +216,11 @@ class Service(Running):
     def ask(
         self, listener: Callable[[QueryEvent], None], name: str, payload: bytes, **options: Any
     ) -> int:
-        """Send a query, and return its number; `listener` is called with the query's events."""
+        """Send a query to the cluster, and return the query's ID.
+
+        `listener` is called with each acknowledgement and response, and finally with
+        `QueryFinished`.
+        """
         number: int = self.call(self.machine.query, name, payload, **options)
         self._queries[number] = listener
         return number
@@ -224,13 +229,16 @@ class Service(Running):
         """Respond to a query.
 
         Raises:
-            SerfEventsError: The query has expired or has been answered, or the response is too
-                large.
+            SerfEventsError: The query has expired, this member has already responded, or the
+                response is too large.
         """
         self.call(self.machine.respond, query, payload)
 
     async def ask_keys(self, method: Callable[..., int], *args: Any) -> KeysAnswered:
-        """Call a `SerfAgent` method that changes or lists keys, and wait for `KeysAnswered`."""
+        """Call a `SerfAgent` method that changes or lists the gossip encryption keys.
+
+        Wait for the members' responses, and return the `KeysAnswered` event that summarises them.
+        """
         number = self.call(method, *args)
         self._key_operations[number] = self._loop.create_future()
         return await self._key_operations[number]
@@ -238,7 +246,7 @@ class Service(Running):
     # --- events ------------------------------------------------------------------------------
 
     def _handle(self, event: object) -> None:
-        """Log an event, and pass it to the calls and listeners that wait for it."""
+        """Log an output of `SerfAgent`, and deliver the output to listeners and waiting calls."""
         narrate(event, self.journal)
         match event:
             case MembersChanged() | UserEventReceived() | QueryReceived():

@@ -1,12 +1,13 @@
 """The sans-I/O state of one RPC connection, which decodes requests and encodes responses.
 
-This module owns the framing, the handshake and the authentication. It also tracks the client's open
-streams, monitor and queries. The owner of the session executes the requests that `next_request`
-returns, in order, and responds using the request's number.
+This module owns the framing, the handshake and the authentication. A `Session` also tracks the
+client's event subscriptions (streams), its log subscription (monitor), and the queries that await
+its response. The caller executes the requests that `next_request` returns, in order, and responds
+with each request's sequence number.
 
-A client may send anything. The session responds with an error wherever Serf does. In the cases
-where Serf disconnects the client, the session ends and `over` holds the reason. A session never
-holds more than `REQUEST_SIZE_MAX` bytes, `STREAMS_MAX` streams and `PENDING_MAX` queries.
+A client may send arbitrary bytes. The session responds with an error wherever Serf does. In the
+cases where Serf disconnects the client, the session ends and `over` holds the reason. A session
+never holds more than `REQUEST_SIZE_MAX` bytes, `STREAMS_MAX` streams and `PENDING_MAX` queries.
 
 Source: serf's cmd/serf/command/agent/ipc.go; field order and messages match 0.9.4.
 """
@@ -29,10 +30,11 @@ RPC_VERSION = 1
 #: need sixty times as much memory.
 REQUEST_SIZE_MAX = 1 << 20
 
-#: The size limit that applies until the client has sent its handshake and key.
+#: The maximum size in bytes of an incomplete request from a client that has not yet completed the
+#: handshake and authentication.
 STRANGERS_SIZE_MAX = 1 << 16
 
-#: The maximum number of streams that one client may have open.
+#: The maximum number of event subscriptions (`stream` commands) that one client may have open.
 STREAMS_MAX = 64
 
 #: The maximum number of queries that await one client's response. Beyond this limit, the oldest
@@ -52,7 +54,7 @@ KEY_INVALID = "Invalid authentication token"
 
 @frozen
 class Asked:
-    """A request.
+    """A decoded and validated request from a Serf RPC client.
 
     Attributes:
         number: The sequence number that the client chose, which the response repeats. A client may
@@ -67,17 +69,18 @@ class Asked:
 
 
 class Session:
-    """The state of one client's connection.
+    """The protocol state of one Serf RPC connection, without I/O.
 
     Args:
-        key: The key that a client must send first; empty if none is needed.
+        key: The authentication token that the client must send with `auth`; "" disables
+            authentication.
 
     Attributes:
-        over: The reason why the session has ended, or "" while the session is open. Once it is set,
-            the owner must send the bytes from `take` and close the connection.
-        streams: Data that the session's owner stores for each open stream, by the sequence number
-            of the request that opened the stream.
-        monitor: The number of the request that began the monitor, if there is one.
+        over: The reason why the session has ended, or "" while the session is open. Once `over` is
+            set, the caller must send the bytes from `take` and close the connection.
+        streams: Data that the caller stores for each event subscription, by the sequence number of
+            the `stream` request that opened the subscription.
+        monitor: The sequence number of the `monitor` request that subscribed to the log, or None.
     """
 
     def __init__(self, key: str = "") -> None:
@@ -113,14 +116,14 @@ class Session:
 
     @property
     def is_trusted(self) -> bool:
-        """Whether the client has sent its handshake, and the key if one is needed."""
+        """Whether the client has completed the handshake and, if required, authentication."""
         return self._greeted and self._trusted
 
     def _refuse_size(self, limit: int) -> None:
         self.over = f"a request is larger than {limit} bytes"
 
     def next_request(self) -> Asked | None:
-        """Return the next request that is complete and allowed, or None.
+        """Return the next complete request that the caller must execute, or None if there is none.
 
         Call this method until it returns None. Respond to each request before fetching the next
         one, as Serf does.
@@ -141,7 +144,7 @@ class Session:
         return None
 
     def _next_value(self) -> object:
-        """Return the next value, once it is complete.
+        """Remove the next msgpack value from the receive buffer, and return the decoded value.
 
         Raises:
             msgpack.OutOfData: The value is incomplete.
@@ -167,7 +170,7 @@ class Session:
     def _take_value(self, value: object) -> Asked | None:
         """Handle one msgpack value, which is either a request's header or its body.
 
-        Return the request if it is now complete.
+        Return the request if the value completes a request, and None otherwise.
         """
         if self._header is not None:
             (command, number), self._header = self._header, None
@@ -186,7 +189,7 @@ class Session:
         return None
 
     def _admit(self, asked: Asked) -> Asked | None:
-        """Return a request that the session's owner must execute; otherwise return None.
+        """Return `asked` if the caller must execute the request, or None if it was handled here.
 
         The session itself responds to `handshake`, to `auth`, and to unauthenticated requests.
         """
@@ -220,13 +223,13 @@ class Session:
     # --- out ---------------------------------------------------------------------------------
 
     def answer(self, number: int, error: str = "", body: Mapping[str, Any] | None = None) -> None:
-        """Send a response to the request `number`.
+        """Encode a response to the request with sequence number `number`, for `take` to return.
 
-        If the request opened a stream, a monitor or a query, this method also sends each later
-        record.
+        For a `stream`, `monitor` or `query` request, call this method again for each event, log
+        line or query result.
 
         Args:
-            number: The request's number.
+            number: The request's sequence number.
             error: Serf's error message; empty if there is none.
             body: The response body, which is sent after the header; None if the response has no
                 body.
@@ -244,9 +247,9 @@ class Session:
     # --- queries in the records of streams ---------------------------------------------------
 
     def expect_response(self, query: Any) -> int:
-        """Record a query that is forwarded to the client.
+        """Remember a Serf query that is forwarded to the RPC client, so the client can respond.
 
-        Return the number with which the client must identify the query when it responds.
+        Return the ID that the client must send in its `respond` request.
         """
         self._last_query += 1
         self._pending[self._last_query] = query
@@ -255,12 +258,15 @@ class Session:
         return self._last_query
 
     def pending(self, number: int) -> Any | None:
-        """Return the query for a number from `expect_response`; None if unknown or evicted."""
+        """Return the query to which `expect_response` assigned the ID `number`, or None.
+
+        Only the latest `PENDING_MAX` queries are remembered.
+        """
         return self._pending.get(number)
 
 
 def check_begun(value: bytearray) -> None:
-    """Reject an incomplete value whose header claims more elements than a request may have.
+    """Reject a msgpack array or map whose header declares more than `ELEMENTS_MAX` elements.
 
     Otherwise the session would wait for those elements until the client has sent `REQUEST_SIZE_MAX`
     bytes.
@@ -280,6 +286,9 @@ def encoded(text: str) -> bytes:
 
 
 def pack(value: Mapping[str, Any]) -> bytes:
-    """Encode a value for the RPC, which unlike gossip uses msgpack's str8 and bin types."""
+    """Encode an RPC header or body as msgpack.
+
+    Unlike gossip messages, RPC messages use msgpack's str8 and bin types.
+    """
     packed: bytes = msgpack.packb(value, use_bin_type=True, unicode_errors="surrogateescape")
     return packed

@@ -1,4 +1,4 @@
-"""Build the state machines' configurations from the agent's options.
+"""Builds the `memberlist` and `serfevents` configurations from the Serf agent's options.
 
 Source: serf's cmd/serf/command/agent/command.go setupAgent.
 """
@@ -15,9 +15,10 @@ import serfevents
 if TYPE_CHECKING:  # avoids loading the command line parser at run time
     from shoal.serf.options import Options
 
-#: The `memberlist` configuration of each profile. The `local` profile uses the other profiles'
-#: retransmit multiplier, 4. With Serf's lower value, about one member in five misses a message
-#: until the next push/pull exchange (15 s). With 4, no member misses the message.
+#: The `memberlist` configuration of each profile. The `local` profile uses a retransmit multiplier
+#: of 4, like `lan` and `wan`. With the lower multiplier of Serf's own `local` profile, about one
+#: member in five misses a message until the next push/pull exchange (15 s). With a multiplier of 4,
+#: no member misses the message.
 PROFILES: dict[str, Callable[..., memberlist.Config]] = {
     "lan": memberlist.Config.lan,
     "local": partial(memberlist.Config.local, retransmit_mult=4),

@@ -1,7 +1,8 @@
 """The snapshot file, from which an agent recovers after a restart, in Serf's own format.
 
-`serfevents` generates all lines and file operations, and this module executes them in order. Writes
-are small and rare (at most one every half second), so they run directly on the event loop.
+`serfevents` generates the file's lines and decides on the file operations. This module writes the
+lines and executes the operations in order. Writes are small and rare (at most one every half
+second), so they run directly on the event loop.
 """
 
 from __future__ import annotations
@@ -40,10 +41,10 @@ class SnapshotFile:
         path: The file; created if it doesn't exist.
         rejoin_after_leave: Whether to recover the list of known members even if the agent had left
             the cluster.
-        journal: The log, for damaged lines and disk errors.
+        journal: The log to which corrupt snapshot lines and disk errors are reported.
 
     Attributes:
-        recovered: The state of the agent's earlier run.
+        recovered: The state that was read from the snapshot file when the file was opened.
 
     Raises:
         FileError: The file can't be read or created.
@@ -73,7 +74,10 @@ class SnapshotFile:
         self._snapshot = Snapshot(restored, rejoin_after_leave=rejoin_after_leave)
 
     def append(self, record: Record) -> None:
-        """Buffer a record; a leave record is written and synced immediately."""
+        """Buffer a record, to be written to the snapshot file within `FLUSH_INTERVAL` seconds.
+
+        A `Leave` record is written and synced immediately.
+        """
         lines = self._snapshot.append(record)
         if not self._snapshot.is_incomplete:  # otherwise the whole file is rewritten
             self._lines += lines
@@ -94,9 +98,9 @@ class SnapshotFile:
             self._file.close()
 
     def _flush(self, *, sync: bool = False) -> None:
-        """Write the buffered lines, and replace the file if it is too large or incomplete.
+        """Write the buffered lines, and rewrite the file if it is too large or a write failed.
 
-        After a failed replacement, the next attempt normally waits for `RETRY_INTERVAL` seconds. If
+        After a failed rewrite, the next attempt normally waits for `RETRY_INTERVAL` seconds. If
         `sync` is true, the attempt is made immediately.
         """
         self._cancel_timer()
@@ -147,7 +151,7 @@ class SnapshotFile:
 
 
 def read(path: Path, *, rejoin_after_leave: bool) -> Restored | None:
-    """Return the state in a file, or None if the file doesn't exist.
+    """Parse a snapshot file and return the saved state, or None if the file doesn't exist.
 
     Raises:
         OSError: The file exists but can't be read.
@@ -166,7 +170,7 @@ def carry_out(step: Step) -> None:
     """Execute one file operation.
 
     Raises:
-        OSError: The step failed.
+        OSError: The file operation failed.
     """
     match step:
         case WriteFile(path, content):

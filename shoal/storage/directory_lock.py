@@ -20,7 +20,8 @@ _TWICE: Final = (
     "it: start the node only where WERKZEUG_RUN_MAIN or RUN_MAIN is in the environment"
 )
 
-#: The lock files that are held, by device and inode, with the holder's process ID.
+#: Maps the device and inode of each lock file that this process has locked to the process ID. After
+#: a fork, the process ID distinguishes the parent's locks from the child's locks.
 _held: dict[tuple[int, int], int] = {}
 
 

@@ -1,4 +1,4 @@
-"""Stores one server's log in a directory, using `raft.wal.WalStorage` on real files.
+"""Stores one server's Raft log in a directory, using `raft.wal.WalStorage` on real files.
 
 This module implements the directory lock and the operations of `raft.wal.Files`. `WalStorage`
 decides which files are written, synced and deleted, and is tested on a simulated disk that loses
@@ -33,10 +33,10 @@ __all__ = [
 
 #: The number of syncs of a file after which space in the file is preallocated with zeros. Later
 #: writes overwrite the zeros, so a sync need not persist a new file size or new blocks, which would
-#: otherwise take most of its time.
+#: otherwise take most of the time of each sync.
 SYNCS_BEFORE_ROOM: Final = 8
 
-#: Bytes to preallocate.
+#: The number of zero bytes that are preallocated at a time at the end of a file.
 ROOM_BYTES: Final = 1 << 20
 
 #: Makes a file's content durable, with only the metadata that is needed to read the content.
@@ -44,14 +44,14 @@ _sync = getattr(os, "fdatasync", os.fsync)
 
 
 class LogDirectory(WalStorage):
-    """A server's log on disk.
+    """A server's Raft write-ahead log, stored in a directory on disk.
 
     After an error, the object must not be used again, because a failed sync may have lost data.
     Reopen the directory instead, in this process or another.
 
     Args:
         path: A directory dedicated to the log; created if it doesn't exist.
-        segment_bytes: The size at which a new segment begins.
+        segment_bytes: The size in bytes at which the log starts a new segment file.
         trailing: The number of entries that are retained in the log although a snapshot covers
             them.
 
@@ -59,7 +59,8 @@ class LogDirectory(WalStorage):
         DirectoryInUse: Another process uses the directory.
         raft.wal.WalDamaged: Data that was durable is missing or unreadable. The server must not
             start from this directory.
-        raft.wal.WalForeign: A file belongs to another log, or was written by a later version.
+        raft.wal.WalForeign: A file belongs to a different Raft log, or was written by a later
+            version of Shoal.
         OSError: The disk failed, or is full. `write` can also raise this error.
 
     Attributes:
@@ -105,7 +106,7 @@ class Directory(Files):
     """An implementation of `raft.wal.Files` on a directory that one process uses at a time.
 
     After a crash, a file may end with zeros from preallocated space. A crash that loses unsynced
-    data can leave such zeros even without preallocation. After a clean close, files contain no
+    data can leave trailing zeros even without preallocation. After a clean close, files contain no
     preallocated zeros.
 
     Args:
@@ -145,7 +146,7 @@ class Directory(Files):
                 self._lock.release()
 
     def names(self) -> list[str]:
-        """Return the sorted names of all files."""
+        """Return the sorted names of all files in the directory, except the lock file."""
         self._check_open()
         return sorted(path.name for path in self._path.iterdir() if path.name != DirectoryLock.NAME)
 
@@ -223,7 +224,7 @@ class _Open:
         self._syncs = 0
 
     def append(self, data: SnapshotData) -> None:
-        """Write all of the data."""
+        """Append all of `data`, first preallocating more space if the file is synced often."""
         left = memoryview(data)
         end = self._end + left.nbytes
         if end > self._room_end and self._syncs >= SYNCS_BEFORE_ROOM:

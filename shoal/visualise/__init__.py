@@ -3,9 +3,9 @@
     shoal visualise election --seed 7       a scenario
     shoal visualise n1.jsonl n2.jsonl       records of simulators or nodes
 
-`filmed` writes the replay of a failed simulation, and `recorded` traces a real node. The format of
-a trace's records is described in `raft.testing.tracer`; `shoal.visualise.records` reads and writes
-them as JSON Lines.
+The context manager `filmed` writes an HTML replay of a failed simulation. The context manager
+`recorded` writes a trace file of a real member or node. The format of a trace's records is
+described in `raft.testing.tracer`; `shoal.visualise.records` reads and writes them as JSON Lines.
 """
 
 from __future__ import annotations

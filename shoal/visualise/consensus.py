@@ -1,4 +1,4 @@
-"""Raft scenarios."""
+"""Simulated Raft scenarios that `shoal visualise` replays as animations."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def _led(director: Director) -> tuple[Cluster, str]:
 
 
 def conflict(director: Director) -> None:
-    """Partition the leader, let it append entries, and heal the partition."""
+    """Isolate the leader while it appends entries, so that a new leader later overwrites them."""
     cluster, leader = _led(director)
     cluster.partition([leader])
     cluster.propose(b"lost", at=leader)
@@ -60,7 +60,7 @@ def conflict(director: Director) -> None:
 
 
 def partition(director: Director) -> None:
-    """Partition the leader and a minority from the other servers."""
+    """Partition the cluster so that the leader is on the minority side, then heal the cluster."""
     cluster, leader = _led(director)
     others = [name for name in cluster.names if name != leader]
     cluster.partition([leader, *others[: (director.nodes - 1) // 2 - 1]])
@@ -74,7 +74,7 @@ def partition(director: Director) -> None:
 
 
 def joint_change(director: Director) -> None:
-    """Replace two servers by two others in one change."""
+    """Replace two voters with two new servers in one joint-consensus membership change."""
     cluster, leader = _led(director)
     leaving = [name for name in cluster.names if name != leader][:2]
     added = [f"n{director.nodes + number}" for number in (1, 2)]
@@ -89,7 +89,7 @@ def joint_change(director: Director) -> None:
 
 
 def snapshot(director: Director) -> None:
-    """Make a follower miss entries that the leader has already compacted."""
+    """Isolate a follower until the leader has compacted its log and must send a snapshot."""
     cluster, leader = _led(director)
     slow = next(name for name in cluster.names if name != leader)
     cluster.partition([slow])
@@ -117,7 +117,7 @@ def transfer(director: Director) -> None:
 
 
 def read(director: Director) -> None:
-    """Read at the leader, and at a partitioned leader that has not yet stepped down."""
+    """Request linearizable reads from a healthy leader, an isolated leader, and its successor."""
     cluster, leader = _led(director)
     cluster.read(leader)
     cluster.run(1.0)

@@ -8,7 +8,8 @@ from shoal.visualise.director import Director
 from vivaldi import Client, Config
 from vivaldi.testing import Simulation, clusters, quantile, relative_errors
 
-#: The number of rounds, and the seconds between consecutive rounds.
+#: The number of rounds in which each node samples one peer (`ROUNDS`), and the seconds between two
+#: rounds in the replay (`PERIOD`).
 ROUNDS, PERIOD = 150, 0.5
 
 

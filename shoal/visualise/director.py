@@ -13,7 +13,8 @@ from serfevents.testing import Cluster as Events
 from shoal.visualise.film import Film, Record, Stage
 from shoal.visualise.watching import record_cluster
 
-#: Minimum and maximum message latency in seconds; long enough to be visible.
+#: The minimum and maximum message latency in seconds. The latency is long so that messages in
+#: flight are visible in the replay.
 LATENCY = (0.06, 0.14)
 
 #: Invariants are not checked above this number of nodes, because the checks scale poorly.
@@ -21,11 +22,11 @@ CHECKED_MAX = 9
 
 
 class Director:
-    """Creates the clusters of a scenario.
+    """Creates the simulated clusters of a scenario, and records their traces for the replay.
 
     Attributes:
-        film: The replay that receives the records.
-        nodes: The number of nodes.
+        film: The replay to which the clusters' trace records are added.
+        nodes: The number of nodes in each simulated cluster.
     """
 
     def __init__(self, film: Film, nodes: int) -> None:
@@ -74,7 +75,10 @@ class Director:
         return cluster
 
     def stage(self, title: str = "") -> list[Record]:
-        """Add a stage to the replay, and return its empty record list for the scenario to fill."""
+        """Add a `Stage` (the trace of one cluster) to the replay, with the caption `title`.
+
+        Return the stage's empty list of trace records, to which the scenario appends.
+        """
         self.film.stages.append(Stage(title))
         return self.film.stages[-1].records
 

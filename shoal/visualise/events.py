@@ -7,7 +7,7 @@ from shoal.visualise.director import Director
 
 
 def event(director: Director) -> None:
-    """Fire events at several members."""
+    """Let three different members each broadcast a user event."""
     cluster = director.events()
     cluster.run(0.2)
     cluster.fire("n1", "deploy", b"v1")

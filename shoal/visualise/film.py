@@ -11,7 +11,7 @@ Record = dict[str, Any]
 
 @frozen
 class Stage:
-    """One cluster of a replay.
+    """The trace of one cluster, which a replay shows as one panel.
 
     Attributes:
         title: The caption of this cluster; "" if the replay has only one cluster.
@@ -28,11 +28,11 @@ class Film:
 
     Attributes:
         name: The scenario's name on the command line.
-        seed: The seed of the run.
+        seed: The random seed of the simulation.
         title: The headline.
-        about: A description, in a sentence or two.
+        about: A description of the scenario, in a sentence or two.
         source: The paper or document that describes the protocol.
-        stages: The clusters, which share a clock.
+        stages: The trace of each cluster. All traces are played on the same timeline.
         speed: The playback speed, in recorded seconds per real second.
         nodes: The requested number of nodes; None for the default.
     """

@@ -7,7 +7,8 @@ from typing import Any
 from memberlist import MemberSuspected
 from shoal.visualise.director import Director
 
-#: Options that turn Lifeguard's three parts off.
+#: The `memberlist.Config` options that disable Lifeguard's three mechanisms: local health
+#: awareness, dynamic suspicion timeouts and the buddy system.
 WITHOUT_LIFEGUARD: dict[str, Any] = {
     "awareness_max": 1,
     "suspicion_timeout_max_mult": 1,
@@ -21,7 +22,7 @@ def probe(director: Director) -> None:
 
 
 def indirect_probe(director: Director) -> None:
-    """Cut the link between two members."""
+    """Cut the link between two members, so that they must probe each other indirectly."""
     cluster = director.membership(stream_pings=False)
     cluster.cut("n1", "n2")
     cluster.cut("n2", "n1")
@@ -29,7 +30,7 @@ def indirect_probe(director: Director) -> None:
 
 
 def suspicion(director: Director) -> None:
-    """Crash a member."""
+    """Crash a member, so that the other members suspect it and then declare it dead."""
     cluster = director.membership()
     cluster.run(1.0)
     cluster.crash("n2")

@@ -1,4 +1,4 @@
-"""Records traces of real members and nodes, in the format of the simulators.
+"""Records traces of real members and nodes, in the trace format that the simulators write.
 
 The recorder intercepts the outputs of a node's state machines before the driver handles them.
 Timestamps are wall-clock times, so the files of several nodes can be merged.
@@ -33,7 +33,8 @@ _EFFECTS = {
     "Answered",
 }
 
-#: Fields that contain gossip encryption keys. They are omitted, because traces are shared.
+#: Fields that contain gossip encryption keys. The recorder omits these fields, because users share
+#: trace files with other people.
 _SECRETS = {"keys", "primary_keys", "rotation", "result"}
 
 #: Fields that contain server IDs. The recorder replaces each ID with the server's member name.
@@ -66,7 +67,7 @@ def recorded(node: Member, path: str | PathLike[str]) -> Iterator[None]:
 
 
 class _Recorder:
-    """Records the outputs of a state machine's parts."""
+    """Writes trace records for the outputs of a node's membership, event and store layers."""
 
     def __init__(self, machine: Any, write: Callable[[Record], object]) -> None:
         self._machine = machine
@@ -113,7 +114,10 @@ class _Recorder:
             self._record("event", {"type": kind, **self._named(fields)})
 
     def _record_state(self) -> None:
-        """Record the fields of the state that have changed."""
+        """Write a `state` trace record with the values that have changed since the previous one.
+
+        The values are the incarnation number, the health score and, on a server, the Raft state.
+        """
         membership = self._machine.membership
         state: Record = {"incarnation": membership.incarnation, "health": membership.health}
         if self._store is not None:

@@ -1,4 +1,7 @@
-"""Builds a self-contained HTML page of replays. The page is ASCII, so any encoding works."""
+"""Builds a self-contained HTML page of replays.
+
+The page contains only ASCII characters, so it can be saved in any ASCII-compatible encoding.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +53,10 @@ def _part(name: str) -> str:
 
 
 def _film(film: Film) -> Record:
-    """Return a replay in the format of the page's script; each distinct caption is stored once."""
+    """Convert a replay to the JSON structure that the page's JavaScript reads.
+
+    Each distinct caption is stored once in `words`, and records refer to the caption by its index.
+    """
     words: dict[str, int] = {}
     stages = [_stage(stage, words) for stage in film.stages]
     return {
@@ -78,5 +84,5 @@ def _stage(stage: Stage, words: dict[str, int]) -> Record:
 
 
 def _short(value: Any) -> Any:
-    """Round a value to the precision that is visible on the page."""
+    """Round a float to five decimal places; return any other value unchanged."""
     return round(value, 5) if isinstance(value, float) else value

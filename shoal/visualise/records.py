@@ -10,11 +10,11 @@ from shoal.visualise.film import Record
 
 
 class RecordError(ValueError):
-    """A line is not a record; the message says which line, and why."""
+    """A line of a trace file is not a valid record. The message gives the line and the reason."""
 
 
 def write_record(file: IO[str], record: Record) -> None:
-    """Write one record as a line.
+    """Write one trace record to `file` as a line of JSON.
 
     >>> import sys
     >>> write_record(sys.stdout, {"time": 1.5, "node": "n1", "kind": "started"})
@@ -24,14 +24,14 @@ def write_record(file: IO[str], record: Record) -> None:
 
 
 def read_records(lines: Iterable[str], name: str = "line") -> list[Record]:
-    """Return the records of a file, sorted by time; blank lines are ignored.
+    """Return the records of a trace file, sorted by time; blank lines are ignored.
 
     Args:
         lines: The lines of the file.
         name: The name of the file, which error messages show before the line number.
 
     Raises:
-        RecordError: A line is not a record.
+        RecordError: A line is not a valid trace record.
     """
     records = []
     for number, line in enumerate(lines, 1):
@@ -45,7 +45,7 @@ def read_records(lines: Iterable[str], name: str = "line") -> list[Record]:
 
 
 def _checked(record: Any) -> Record:
-    """Return a record after checking the fields that all records have.
+    """Return a trace record after validating `time`, `node`, `kind` and a message's `to`.
 
     Raises:
         ValueError: The value is not a record.

@@ -1,6 +1,7 @@
-"""The scenarios by name: each is a seeded simulation that shows one idea.
+"""The scenarios of `shoal visualise`: seeded simulations that each show one protocol feature.
 
-Each scenario function receives a `Director`, creates recorded clusters with it, and runs them.
+Each scenario function receives a `Director`, uses the `Director` to create simulated clusters whose
+traces are recorded, and runs the clusters.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from shoal.visualise.film import Film
 
 @frozen
 class Scenario:
-    """One scenario.
+    """A simulation that `shoal visualise` can run, with the text shown on its HTML page.
 
     Attributes:
         play: The function that runs the scenario.

@@ -43,7 +43,7 @@ class _Unknown:
 
 
 class _Fields(dict[str, object]):
-    """A record's fields, and an additional field `about`.
+    """A trace record's fields for `str.format_map`, with an additional field `about`.
 
     `about` names the member that is the subject of the first message in a packet.
     """
@@ -65,7 +65,11 @@ _ABOUT: Final = re.compile(
 
 
 def _about(record: Record) -> tuple[str, str]:
-    """Return the member that a packet's first message is about, and the message's sender."""
+    """Return the member that a gossip packet's first message is about, and its sender.
+
+    The sender is "" unless the message is a suspect or dead message. If the message names no
+    member, the result is `("a member", "")`.
+    """
     parts = record.get("parts")
     found = _ABOUT.fullmatch(str(parts[0])) if isinstance(parts, list) and parts else None
     if found is None:
@@ -74,7 +78,7 @@ def _about(record: Record) -> tuple[str, str]:
 
 
 def _other(record: Record) -> str:
-    """Return the sentence for a record of an unknown type."""
+    """Return a generic sentence for a message or event record, or "" for any other record."""
     if record["kind"] == "message":
         return f"{record['node']} sends {record['to']} a message: {record.get('type', '?')}."
     if record["kind"] == "event":

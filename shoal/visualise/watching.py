@@ -1,4 +1,4 @@
-"""The replay of a failed test: its last seconds, and the violated invariant.
+"""Writes an HTML replay of a failed simulation's last seconds and the violated invariant.
 
 This module records simulated clusters, and does not depend on the scenarios.
 """
@@ -30,7 +30,10 @@ _ABOUT = "These are the last seconds before the failure. Step back to see how th
 
 
 def record_cluster(cluster: Any, write: Any) -> Any:
-    """Begin to record a simulated cluster of any kind, and return its tracer."""
+    """Start tracing a simulated `raft`, `memberlist` or `serfevents` cluster; return the tracer.
+
+    `write` is called with each trace record.
+    """
     match cluster:
         case raft.testing.Cluster():
             return raft.testing.tracing.trace(cluster, write)
@@ -44,16 +47,16 @@ def record_cluster(cluster: Any, write: Any) -> Any:
 
 @contextmanager
 def filmed(cluster: Any, path: str | PathLike[str], *, last: float = LAST) -> Iterator[None]:
-    """If the block raises `AssertionError`, write a page that replays the last seconds.
+    """If the block raises `AssertionError`, write an HTML replay of the final seconds.
 
         with filmed(cluster, "failure.html"):
             play(scenario, cluster)
 
-    The exception includes the page's path.
+    The `AssertionError` is re-raised with a note that gives the path of the HTML file.
 
     Args:
         cluster: A simulated cluster of `raft`, `memberlist` or `serfevents`.
-        path: The file of the page, written only after a failure.
+        path: The path of the HTML file, which is written only after a failure.
         last: How many seconds before the failure the page shows.
     """
     records: deque[Record] = deque(maxlen=RECORDS_MAX)
@@ -74,7 +77,8 @@ def filmed(cluster: Any, path: str | PathLike[str], *, last: float = LAST) -> It
 def last_seconds(records: deque[Record], last: float) -> list[Record]:
     """Return the records of the final `last` seconds.
 
-    The result begins with records that establish the state of the nodes and links at that time.
+    The result begins with records that establish the state of the nodes and network links at the
+    start of that period.
     """
     if not records:
         return []
