@@ -1,4 +1,4 @@
-"""An etcd-compatible server, which consists of a node and the client port."""
+"""An etcd-compatible server: a Shoal cluster node, plus the listeners for etcd clients."""
 
 from __future__ import annotations
 
@@ -54,11 +54,13 @@ from shoal.net.sockets import unix_listener
 
 LOGGER = logging.getLogger("shoal.etcd")
 
-#: A request times out after this many seconds and two election timeouts, as in etcd.
+#: The base request timeout in seconds. As in etcd, the full timeout is this value plus two election
+#: timeouts.
 REQUEST_TIMEOUT: Final = 5.0
 
-#: The offset of the Raft port from the gossip port. The offset applies only to gossip ports below
-#: `PORTS_FIXED`, because higher ports are assigned by the operating system or used by tests.
+#: The number that is added to the gossip port to get the Raft port. This rule applies only to
+#: gossip ports below `PORTS_FIXED`, because higher ports are assigned by the operating system or
+#: used by tests.
 PORT_DISTANCE: Final = 1000
 PORTS_FIXED: Final = 10_000
 
@@ -79,8 +81,9 @@ class Server(FrontendServer):
 
     Attributes:
         settings: The configuration.
-        node: The server's node.
-        addresses: The client addresses, once the server is listening.
+        node: The Shoal node that runs gossip and Raft for this server.
+        addresses: The host and port of each TCP socket on which the server accepts clients. The
+            list is empty until the server has started.
     """
 
     def __init__(self, settings: Settings, faults: Faults | None = None) -> None:
@@ -150,7 +153,7 @@ class Server(FrontendServer):
     def _begin_services(
         self, backend: Backend, cluster: Cluster, watching: Watching
     ) -> dict[bytes, Method]:
-        """Start the services' background tasks; return all methods by path."""
+        """Start the services' background tasks; return their gRPC methods by request path."""
         guard = LeaderGuard(backend)
         self.node.on_change = lambda: self._changed(backend, watching)
         self._begin(cluster.reconcile())
@@ -186,7 +189,7 @@ class Server(FrontendServer):
         self.over.set()
 
     async def _key(self) -> bytes | None:
-        """Return the gossip key; None if peer TLS is not configured."""
+        """Return the gossip encryption key; None if peer TLS is not configured."""
         if self.settings.peer_tls is None:
             return None
         known = known_key(self.settings.data_dir)
@@ -234,9 +237,9 @@ def _bound(url: Url, flag: str = "listen-client-urls") -> socket.socket:
 def second_port(url: Url) -> int:
     """Return the Raft port for the peer URL `url`, or 0 to select any free port.
 
-    The Raft port is the gossip port plus `PORT_DISTANCE`. The result is 0 if that port is in use,
-    or if the gossip port is 0 or at least `PORTS_FIXED`. A firewall between the servers must allow
-    both ports.
+    The gossip port is the port of `url`, and the Raft port is the gossip port plus `PORT_DISTANCE`.
+    The result is 0 if the Raft port is in use, or if the gossip port is 0 or at least
+    `PORTS_FIXED`. A firewall between the servers must allow both ports.
     """
     port = url.port + PORT_DISTANCE
     if not 0 < url.port < PORTS_FIXED:
@@ -249,7 +252,7 @@ def second_port(url: Url) -> int:
 
 
 def own_place(url: Url) -> str | None:
-    """Resolve a URL to an IP address and port of this host.
+    """Resolve the peer URL `url` to the `IP:port` address that this server advertises in gossip.
 
     Return None if the URL does not resolve to a local non-loopback address.
 
@@ -271,7 +274,10 @@ def own_place(url: Url) -> str | None:
 
 
 def _announced(urls: Sequence[Url], addresses: Sequence[tuple[str, int]]) -> str:
-    """Join the URLs with commas for a gossip tag; a URL with port 0 gets its bound address."""
+    """Return the URLs as one comma-separated string, for a gossip tag.
+
+    Each URL with port 0 is replaced by a URL for the next bound address in `addresses`.
+    """
     chosen = iter(addresses)
     texts = [
         url.text if url.port or url.path else f"http://{format_address(next(chosen, url.address))}"

@@ -37,8 +37,9 @@ class Url:
         text: The URL as configured.
         host: The host.
         port: The port.
-        is_encrypted: Whether the scheme is `https` or `unixs`.
-        path: The path of a Unix socket, whose URL has no host and port; otherwise empty.
+        is_encrypted: Whether the URL's scheme is `https` or `unixs`.
+        path: The file path if the URL names a Unix socket, and "" otherwise. For a Unix socket,
+            `host` is "" and `port` is 0.
     """
 
     text: str
@@ -58,9 +59,10 @@ class Keepalive:
     """The `--grpc-keepalive-...` settings, in seconds; a value of 0 disables that check.
 
     Attributes:
-        min_time: The minimum time between two pings of a client.
+        min_time: The minimum time that a client must wait between two pings to the server.
         interval: The idle time after which the server pings a client.
-        timeout: The time in which the client must respond to that ping.
+        timeout: The time that the server waits for a response to its ping before closing the
+            connection.
     """
 
     min_time: float
@@ -73,19 +75,20 @@ class Settings:
     """The settings of one server, named after etcd's flags.
 
     Attributes:
-        initial_cluster: The peer URL of each initial member, by name.
+        initial_cluster: The peer URLs of each initial cluster member, by member name.
         peer_tls: The CA, certificate and key files for connections between servers; None
             for unencrypted connections.
-        is_new: Whether the servers bootstrap a new cluster, as opposed to this server joining an
+        is_new: True if the initial members bootstrap a new cluster; False if this server joins an
             existing cluster.
         jwt: The options of `--auth-token jwt`; None for simple tokens.
-        corrupt_check_time: Seconds between two comparisons of the servers' keys; 0 disables the
-            comparison.
-        cors: The allowed origins of web pages. An empty set allows all origins.
+        corrupt_check_time: Seconds between two corruption checks, which compare checksums of the
+            servers' key-value data; 0 disables the checks.
+        cors: The origins from which browsers may send cross-origin (CORS) requests. An empty set
+            allows all origins.
         host_whitelist: The allowed `Host` headers of requests without TLS. An empty set allows all
             hosts.
         warnings: Messages about settings that are ignored or only partly applied.
-        profile: The timing of gossip.
+        profile: The gossip timing profile, which sets probe intervals and timeouts.
     """
 
     name: str
@@ -137,7 +140,7 @@ class Settings:
 
     @property
     def peers(self) -> list[str]:
-        """The addresses of the other initial members."""
+        """The peer addresses, as `host:port`, of all initial members except this server."""
         others = [urls for name, urls in self.initial_cluster.items() if name != self.name]
         return [format_address(url.address) for urls in others for url in urls]
 
@@ -151,7 +154,8 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
     """Return the settings of a server.
 
     Args:
-        given: String values by flag name; other flags have their defaults.
+        given: The values of etcd's flags as strings, by flag name. Omitted flags have their default
+            values.
         profile: The gossip timing profile, which sets probe intervals and timeouts.
 
     Raises:
@@ -337,7 +341,7 @@ def _url(flag: str, text: str) -> Url:
 
 
 def read_cluster(text: str) -> dict[str, tuple[Url, ...]]:
-    """Return the URLs of each initial member, by name.
+    """Parse the value of `--initial-cluster`; return each member's peer URLs by member name.
 
     >>> list(read_cluster("a=http://10.0.0.1:2380,b=http://10.0.0.2:2380"))
     ['a', 'b']
@@ -352,7 +356,7 @@ def read_cluster(text: str) -> dict[str, tuple[Url, ...]]:
 
 
 def _seconds(texts: Mapping[str, str], flag: str) -> float:
-    """Convert a duration such as `10m` to seconds."""
+    """Return the value of the duration flag `flag`, such as `10m`, in seconds."""
     try:
         seconds = parse_duration(texts[flag]) / SECOND
     except ValueError:
@@ -373,7 +377,7 @@ def _number(texts: Mapping[str, str], flag: str, least: int) -> int:
 
 
 def _number_or_default(texts: Mapping[str, str], flag: str) -> int:
-    """Parse a flag for which 0 selects the default."""
+    """Return the integer value of `flag`, or the flag's default if the value is 0."""
     return _number(texts, flag, 0) or int(SETTINGS[flag].default)
 
 

@@ -1,4 +1,4 @@
-"""A real etcd-compatible server for tests, in this process, without a binary or a container."""
+"""Runs an etcd-compatible server in the test's process; no etcd binary or container is needed."""
 
 from __future__ import annotations
 
@@ -20,7 +20,8 @@ def server(**flags: Any) -> AbstractContextManager[RunningServer]:
     The server is ready on entry, and its data is discarded on exit.
 
     Args:
-        flags: etcd's flags, with `_` for `-`: `quota_backend_bytes=1_000_000`.
+        flags: etcd's command-line flags, with underscores instead of hyphens, for example
+            `quota_backend_bytes=1_000_000`.
 
     Raises:
         ValueError: A flag is invalid.

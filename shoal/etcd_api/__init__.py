@@ -12,5 +12,5 @@ from typing import Any, Final
 from shoal.etcd_api.classes import message_classes
 from shoal.etcd_api.definitions import PACKAGES
 
-#: All classes, by their names without the package.
+#: A namespace of all protobuf message classes, named without their protobuf package.
 pb: Final[Any] = SimpleNamespace(**message_classes(PACKAGES))

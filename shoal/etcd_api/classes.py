@@ -1,8 +1,8 @@
 """Builds protobuf message classes from definitions in `.proto` syntax.
 
-The parser supports only the syntax that `definitions` uses: messages, enumerations, `oneof` and
-`repeated`. The classes belong to a private descriptor pool, so that another etcd client in the same
-process can define messages with the same names.
+The parser supports only the syntax that the module `definitions` uses: messages, enumerations,
+`oneof` and `repeated`. The classes belong to a private descriptor pool, so that another etcd client
+in the same process can define messages with the same names.
 """
 
 from __future__ import annotations
@@ -36,7 +36,10 @@ _WORD: Final = re.compile(r"[\w.]+|[{}=;]")
 
 
 def message_classes(packages: Mapping[str, str]) -> dict[str, MessageClass]:
-    """Return a class for each message of all packages, by its name without the package."""
+    """Build the protobuf message classes, and return them by unqualified message name.
+
+    `packages` maps each protobuf package name to the package's definitions in `.proto` syntax.
+    """
     pool = DescriptorPool()
     # protobuf 3 calls this function `GetPrototype`. PyPI's `etcd3` requires protobuf 3, and may run
     # in the same process.

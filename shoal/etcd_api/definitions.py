@@ -1,8 +1,8 @@
 """The messages of etcd's v3 API, in `.proto` syntax.
 
-The names, field numbers and types match the wire format of etcd 3.4, 3.5 and 3.6. `classes` builds
-message classes from these definitions. Messages that have only a header, or no fields, are listed
-by name.
+The names, field numbers and types match the wire format of etcd 3.4, 3.5 and 3.6. The module
+`classes` builds message classes from these definitions. For messages that have only a header, or no
+fields, only the names are listed, and the definitions are generated.
 
 Source: etcd api/etcdserverpb/rpc.proto, api/mvccpb/kv.proto, api/authpb/auth.proto,
 server/lease/leasepb/lease.proto, and server/etcdserver/api/{v3lock,v3election}; gRPC's
@@ -205,7 +205,8 @@ message ServerReflectionResponse { string valid_host=1; ServerReflectionRequest 
   ListServiceResponse list_services_response=6; ErrorResponse error_response=7; } }
 """
 
-#: The definitions by package; a package depends only on earlier packages.
+#: The `.proto` definitions by protobuf package name. A package depends only on packages that
+#: precede it in this dictionary.
 PACKAGES: Final = {
     "mvccpb": _KEYS,
     "authpb": _AUTHENTICATION,

@@ -1,4 +1,4 @@
-"""Converts between protobuf messages and the values of `kvstore.dialects.etcd`."""
+"""Converts between protobuf messages and the Python classes of `kvstore.dialects.etcd`."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def _member(names: Any, number: int) -> Any:
 
 
 def range_request(message: Any) -> values.RangeRequest:
-    """Convert a `RangeRequest` message."""
+    """Convert a protobuf `RangeRequest` to the `kvstore` class of the same name."""
     return values.RangeRequest(
         message.key,
         message.range_end,
@@ -48,7 +48,7 @@ def range_request(message: Any) -> values.RangeRequest:
 
 
 def put_request(message: Any) -> values.PutRequest:
-    """Convert a `PutRequest` message."""
+    """Convert a protobuf `PutRequest` to the `kvstore` class of the same name."""
     return values.PutRequest(
         message.key,
         message.value,
@@ -60,12 +60,12 @@ def put_request(message: Any) -> values.PutRequest:
 
 
 def delete_range_request(message: Any) -> values.DeleteRangeRequest:
-    """Convert a `DeleteRangeRequest` message."""
+    """Convert a protobuf `DeleteRangeRequest` to the `kvstore` class of the same name."""
     return values.DeleteRangeRequest(message.key, message.range_end, message.prev_kv)
 
 
 def txn_request(message: Any) -> values.TxnRequest:
-    """Convert a `TxnRequest` message."""
+    """Convert a protobuf `TxnRequest` to the `kvstore` class of the same name."""
     return values.TxnRequest(
         tuple(map(_compare, message.compare)),
         tuple(map(_operation, message.success)),
@@ -99,7 +99,7 @@ def _operation(message: Any) -> values.RequestOp:
 
 
 def watch_create_request(message: Any) -> values.WatchCreateRequest:
-    """Convert a `WatchCreateRequest` message."""
+    """Convert a protobuf `WatchCreateRequest` to the `kvstore` class of the same name."""
     return values.WatchCreateRequest(
         message.key,
         message.range_end,

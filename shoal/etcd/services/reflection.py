@@ -16,7 +16,7 @@ from shoal.etcd.messages.methods import classes_of
 from shoal.etcd.services.backend import encoded, parsed
 from shoal.etcd.web.calls import Exchange, Method
 
-#: The service's versions: tools try the newer version first.
+#: The supported versions of the gRPC reflection API. Clients try the newer version first.
 VERSIONS: Final = ("v1", "v1alpha")
 
 # Methods whose clients send more than one message.
@@ -24,7 +24,7 @@ _ASKING: Final = ("Watch", "LeaseKeepAlive", "ServerReflectionInfo")
 
 
 class Reflection:
-    """The reflection service, which describes all services, including itself.
+    """The gRPC reflection service, which describes the server's gRPC services and itself.
 
     Args:
         methods: The methods of the other services.
@@ -42,7 +42,7 @@ class Reflection:
                 self._symbols[f"{file.package}.{message.name}"] = file.name
 
     def methods(self) -> Iterator[Method]:
-        """Return the service's methods."""
+        """Yield the `ServerReflectionInfo` gRPC method for each version of the reflection API."""
         for version in VERSIONS:
             path = f"/grpc.reflection.{version}.ServerReflection/ServerReflectionInfo"
             yield Method(path, stream=self.inform)
@@ -72,13 +72,13 @@ class Reflection:
         return {"file_descriptor_response": pb.FileDescriptorResponse(file_descriptor_proto=files)}
 
     def _file_of(self, symbol: str) -> str:
-        """Return the name of the file that defines a service, method, message or field."""
+        """Return the name of the `.proto` file that defines `symbol`, or "" if there is none."""
         while symbol and symbol not in self._symbols:
             symbol = symbol.rpartition(".")[0]
         return self._symbols.get(symbol, "")
 
     def _with_others(self, name: str) -> list[str]:
-        """Return a file's name, and the names of its dependencies."""
+        """Return `name` and the names of all `.proto` files that the file `name` depends on."""
         names = [name]
         for each in names:
             names += [other for other in self._files[each].dependency if other not in names]
@@ -101,9 +101,10 @@ class Reflection:
         )
 
     def _file(self, package: str, described: Any) -> FileDescriptorProto:
-        """Register the `.proto` file `described`; return the protobuf descriptor of `package`.
+        """Return the descriptor of the `.proto` file that declares the services of `package`.
 
-        If `package` has no file yet, create a file that only imports `described`.
+        `described` is the descriptor of the file that defines a service's messages, and is
+        registered too. If `package` has no file yet, create a file that only imports `described`.
         """
         self._include(described)
         name = f"{package}.proto"
@@ -114,7 +115,7 @@ class Reflection:
         return self._files[name]
 
     def _include(self, described: Any) -> None:
-        """Add a file and its dependencies."""
+        """Register the `.proto` file descriptor `described` and, recursively, its imports."""
         if described.name not in self._files:
             self._files[described.name] = FileDescriptorProto.FromString(described.serialized_pb)
             for other in described.dependencies:

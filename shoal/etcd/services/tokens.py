@@ -1,4 +1,4 @@
-"""Authenticates callers, by a token issued for a password or by a client certificate.
+"""Authenticates callers by a client certificate, or by a token from a password login.
 
 A token is signed with its user's password hash, which only servers know. Every server
 therefore accepts the other servers' tokens, and a token becomes invalid when the password
@@ -21,7 +21,7 @@ from kvstore.dialects.etcd.messages import Code
 from shoal.etcd.state.users import ROOT, Users, refused
 from shoal.etcd.web.calls import Caller
 
-#: The maximum number of tokens whose last use is recorded.
+#: The maximum number of authentication tokens for which the time of the last use is recorded.
 _TOKENS_MAX: Final = 10_000
 
 
@@ -29,8 +29,8 @@ class Tokens:
     """Issues and verifies authentication tokens.
 
     Args:
-        users: Returns the current users.
-        life: Seconds after which an unused token expires.
+        users: A function that returns the current etcd users and roles.
+        life: A token's lifetime in seconds, measured from its creation or its last renewal.
         clock: Returns the time in seconds, which must be about the same on all servers.
         renews: Whether each use restarts a token's lifetime.
     """
@@ -59,7 +59,7 @@ class Tokens:
         return f"{text}.{self._sign(name, text)}"
 
     def user(self, token: str) -> str:
-        """Return the name of a token's user.
+        """Verify `token`, and return the name of the user to whom the token was issued.
 
         Raises:
             EtcdError: The token is invalid or has expired.

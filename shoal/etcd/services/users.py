@@ -29,7 +29,7 @@ class Auth:
     """The Auth service of one server.
 
     Args:
-        backend: This server's access to the cluster state.
+        backend: The interface through which this server reads and changes the replicated state.
         cost: The bcrypt cost factor for password hashes.
     """
 
@@ -39,7 +39,7 @@ class Auth:
         self._nobody = b""
 
     def methods(self) -> Iterable[Method]:
-        """Return the service's methods."""
+        """Yield the gRPC methods of the Auth service."""
         yield Method("/etcdserverpb.Auth/Authenticate", self.authenticate)
         for name, (kind, _, _) in (CHANGES | READS).items():
             if kind.__name__.startswith("Auth"):

@@ -1,4 +1,4 @@
-"""The Watch service: each call is a stream of watches on the local replica."""
+"""etcd's Watch service. Each gRPC stream carries any number of watches on the local replica."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Watching:
     """The watch streams of one server.
 
     Args:
-        backend: This server's access to the cluster state.
+        backend: The interface through which this server reads and changes the replicated state.
     """
 
     def __init__(self, backend: Backend) -> None:
@@ -33,7 +33,7 @@ class Watching:
         self._wakeups: dict[WatchStream, Callable[[], None]] = {}
 
     def changed(self) -> None:
-        """After a change of the replica, wake the watch streams that have events to send."""
+        """Wake the watch streams that have events to send; call after the replica has changed."""
         for stream in self._backend.etcd.watched():
             if (wake := self._wakeups.get(stream)) is not None:
                 wake()
@@ -44,7 +44,10 @@ class Watching:
         return len(self._wakeups)
 
     async def pass_time(self, interval: float) -> None:
-        """Send progress notifications to idle watches, until cancelled."""
+        """Every `interval` seconds, send the watch progress notifications that are due.
+
+        Run until the task is cancelled.
+        """
         while True:
             await asyncio.sleep(interval)
             self._backend.etcd.pass_time(asyncio.get_running_loop().time())
@@ -76,7 +79,7 @@ class Watching:
             stream.close()
 
     def methods(self) -> Iterable[Method]:
-        """Return the service's one method."""
+        """Return a list that contains the service's only gRPC method, `Watch`."""
         return [Method("/etcdserverpb.Watch/Watch", stream=self.watch)]
 
     async def watch(self, call: Exchange) -> None:
@@ -94,10 +97,10 @@ class Watching:
 
 
 class _WatchCall:
-    """One client's call: reads the client's requests, and sends the responses of its watches.
+    """One `Watch` gRPC call, which reads a client's requests and sends the watch responses.
 
     Attributes:
-        stream: The call's watches.
+        stream: The `WatchStream` that holds the watches that the client created in this call.
     """
 
     def __init__(self, backend: Backend, call: Exchange) -> None:
@@ -129,10 +132,11 @@ class _WatchCall:
             reading.cancel()
 
     def wake(self) -> None:
-        """Send new events now, so that they share a socket write with the responses to writes.
+        """Send pending watch events immediately, if possible.
 
-        The events are left to `run` if the client reads slowly, if the client uses the JSON
-        gateway, or if permissions must be checked again.
+        The events then share one socket write with the responses to the client's write requests.
+        The task that executes `run` sends the events later instead if the client reads slowly, if
+        the client uses the JSON gateway, or if permissions must be checked again.
         """
         call = self._call
         if self._is_idle and isinstance(call, Call) and self._rights.is_current:
@@ -144,7 +148,7 @@ class _WatchCall:
         self._wakeup.set()
 
     async def _read(self) -> None:
-        """Process the client's requests."""
+        """Process the client's requests to create watches, cancel watches and report progress."""
         call, stream, fragmented = self._call, self.stream, self._fragmented
         try:
             async for data in call.messages():
@@ -171,7 +175,10 @@ class _WatchCall:
             self._wakeup.set()
 
     def _encode(self, response: WatchResponse) -> Iterator[bytes]:
-        """Yield an encoded response, in fragments if it is large and the client accepts them."""
+        """Yield `response` as one encoded message, or as several fragments.
+
+        A response is split only if it is large and the client enabled `fragment` for the watch.
+        """
         may_cut = response.watch_id in self._fragmented
         if response.canceled and response.watch_id not in self.stream:
             self._fragmented.discard(response.watch_id)
@@ -226,7 +233,7 @@ class _Rights:
         return self._backend.users.revision == self._seen
 
     def lost(self, stream: WatchStream) -> list[int]:
-        """Return the watches for which the user no longer has permission."""
+        """Return the IDs of the watches whose keys the user no longer has permission to read."""
         if self.is_current:
             return []
         users = self._backend.users

@@ -29,7 +29,7 @@ from shoal.etcd.configuration.auth_token import JwtOptions
 from shoal.etcd.services.tokens import Tokens
 from shoal.etcd.state.users import Users, refused
 
-#: The number of tokens whose verified claims are cached.
+#: The maximum number of JSON Web Tokens whose verified claims are cached.
 _CACHED_MAX: Final = 10_000
 
 
@@ -37,7 +37,8 @@ class SigningKey:
     """Signs and verifies tokens with the configured key.
 
     Raises:
-        CannotStart: A key file is unreadable, or does not match the method or the other key.
+        CannotStart: A key file is unreadable or is invalid for the signing method, or the public
+            key does not match the private key.
     """
 
     def __init__(self, options: JwtOptions) -> None:
@@ -86,11 +87,11 @@ class WebTokens(Tokens):
     """Issues and verifies JSON Web Tokens.
 
     Args:
-        users: Returns the current users.
+        users: A function that returns the current etcd users and roles.
         ttl: A token's lifetime in seconds.
         key: The signing key.
-        is_upgraded: Returns whether all servers accept JSON Web Tokens. Until they do, this server
-            issues and accepts the simple tokens of version 0.2.0.
+        is_upgraded: Returns whether all servers accept JSON Web Tokens. While the result is False,
+            this server issues and accepts the simple (non-JWT) tokens that Shoal 0.2.0 uses.
         clock: Returns the Unix time.
     """
 
@@ -116,7 +117,7 @@ class WebTokens(Tokens):
         return self._key.sign(claims | {"exp": expiry, "credential": self._credential(name)})
 
     def user(self, token: str) -> str:
-        """Return the name of a token's user.
+        """Verify `token`, and return the name of the user to whom the token was issued.
 
         Raises:
             EtcdError: The token is invalid or has expired.

@@ -9,8 +9,8 @@
     branch     for each child distance of its first key (4), size of that key (4), its page (8)
 
 All numbers are little-endian. A bucket is a leaf element whose value contains the bucket's root
-page number and a sequence number. A small bucket may instead store its root page inline, after
-these fields.
+page number and a sequence number. A small bucket may store its root page inline, after the sequence
+number; the root page number is then 0.
 
 Source: go.etcd.io/bbolt page.go, db.go, bucket.go.
 """
@@ -24,7 +24,7 @@ PAGE_SIZE: Final = 4096
 
 BRANCH, LEAF, META, FREE_LIST = 0x01, 0x02, 0x04, 0x10
 
-#: The flag of an element that is a bucket.
+#: The flag that marks a leaf page element as a bucket rather than a key-value pair.
 BUCKET: Final = 1
 
 PAGE: Final = Struct("<QHHI")
@@ -39,7 +39,7 @@ VERSION: Final = 2
 
 
 def checksum(data: bytes) -> int:
-    """Return the FNV-1a hash of some bytes."""
+    """Return the 64-bit FNV-1a hash of `data`."""
     found = 0xCBF29CE484222325
     for byte in data:
         found = (found ^ byte) * 0x100000001B3 & 0xFFFFFFFFFFFFFFFF

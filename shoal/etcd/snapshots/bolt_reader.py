@@ -22,7 +22,8 @@ from shoal.etcd.snapshots.bolt_pages import (
     checksum,
 )
 
-#: The possible offsets of the second meta page, because the page size depends on the host.
+#: The supported page sizes in bytes; the page size depends on the host that wrote the file. Each
+#: size is also a possible offset of the second meta page.
 _PAGE_SIZES: Final = (4096, 8192, 16_384, 65_536)
 
 #: The maximum tree depth, far above the depth of any real database.
@@ -34,7 +35,7 @@ class NotBolt(ValueError):
 
 
 class BoltReader:
-    """The buckets of a file.
+    """Reads the key-value pairs in the buckets of a bbolt database file.
 
     Args:
         data: The contents of the bbolt file.
@@ -51,7 +52,10 @@ class BoltReader:
         _, self._page_size, self._root = max(found)
 
     def _meta(self, at: int) -> tuple[int, int, int] | None:
-        """Return the transaction ID, page size and root of a meta page, if it is valid."""
+        """Parse the meta page at the byte offset `at`; return None if the page is invalid.
+
+        The result is the transaction ID, the page size in bytes and the root page number.
+        """
         page = self._data[at : at + PAGE.size + META_FIELDS.size + CHECKSUM.size]
         if len(page) < PAGE.size + META_FIELDS.size + CHECKSUM.size:
             return None
@@ -83,7 +87,7 @@ class BoltReader:
             raise NotBolt("a bbolt page of the file is damaged") from None
 
     def _rows(self, at: int, depth: int) -> Iterator[tuple[bytes, bytes, int]]:
-        """Yield the elements below a page: key, value and flags."""
+        """Yield (key, value, flags) for each leaf element in the subtree at byte offset `at`."""
         _, flags, count, _ = PAGE.unpack_from(self._data, at)
         if depth > _DEPTH_MAX or not flags & (LEAF | BRANCH):
             raise NotBolt(f"the bbolt page at offset {at} is damaged")

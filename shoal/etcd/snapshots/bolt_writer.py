@@ -30,7 +30,7 @@ _ELEMENTS_MAX: Final = 0xFFFF
 
 
 class BoltWriter:
-    """Writes buckets one after the other.
+    """Writes a bbolt database file, one bucket at a time.
 
     Args:
         file: An empty file, opened for writing.
@@ -47,7 +47,7 @@ class BoltWriter:
         return BucketWriter(self, name)
 
     def bucket(self, name: bytes, rows: Iterable[tuple[bytes, bytes]]) -> None:
-        """Write a whole bucket, from items in any order."""
+        """Write the complete bucket `name`; the key-value pairs in `rows` need not be sorted."""
         writer = self.begin(name)
         for key, value in sorted(rows):
             writer.add(key, value)
@@ -69,7 +69,7 @@ class BoltWriter:
         self._file.seek(0, SEEK_END)
 
     def write(self, flags: int, count: int, elements: bytes) -> int:
-        """Write the next page; return its number."""
+        """Append a bbolt page with `count` encoded elements to the file; return the page number."""
         page, size = self._next, PAGE.size + len(elements)
         extra = (size - 1) // PAGE_SIZE
         self._file.write(PAGE.pack(page, flags, count, extra) + elements)
@@ -78,7 +78,7 @@ class BoltWriter:
         return page
 
     def named(self, name: bytes, page: int) -> None:
-        """Record the root page of a bucket."""
+        """Record that `page` is the number of the root page of the bucket `name`."""
         self._buckets[name] = page
 
     def _write_at(self, page: int, flags: int, count: int, content: bytes) -> None:
@@ -99,7 +99,7 @@ class BucketWriter:
         self._pages: list[tuple[bytes, int]] = []
 
     def add(self, key: bytes, value: bytes) -> None:
-        """Add a key, which must sort after all previous keys."""
+        """Add a key-value pair to the bucket; `key` must sort after all keys added earlier."""
         size = LEAF_ELEMENT.size + len(key) + len(value)
         if self._rows and (self._size + size > PAGE_SIZE or len(self._rows) == _ELEMENTS_MAX):
             self._write_leaf()

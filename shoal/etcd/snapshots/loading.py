@@ -1,4 +1,4 @@
-"""Converts a database of etcd 3.4 or later into a server's state, with all its revisions.
+"""Loads a database file of etcd 3.4 or later into a `State`, including the revision history.
 
 Source: etcd server/storage/mvcc/{kvstore,revision}.go, server/storage/schema.
 """
@@ -23,7 +23,8 @@ from shoal.etcd.state.permissions import Permission
 from shoal.etcd.state.state import State
 from shoal.etcd.state.users import User, Users
 
-#: A database's size is a multiple of this many bytes. `etcdctl` appends a 32-byte checksum.
+#: The size of an etcd database file is a multiple of this many bytes. A snapshot from `etcdctl` is
+#: 32 bytes longer, because the snapshot ends with a checksum.
 _BLOCK: Final = 512
 
 _REVISION: Final = 17  # the length of a revision without the tombstone marker
@@ -35,7 +36,7 @@ class NotASnapshot(ValueError):
 
 
 def read_database(data: bytes) -> State:
-    """Return the state in a file from `etcdctl snapshot save`, or in a copied database file.
+    """Parse a file from `etcdctl snapshot save`, or a copy of etcd's database file, to a `State`.
 
     Raises:
         NotASnapshot: The data is damaged, or is not an etcd snapshot.
@@ -55,7 +56,7 @@ def read_database(data: bytes) -> State:
 
 
 def _store(reader: BoltReader) -> Store:
-    """Return the keys and leases that result from all changes in the database."""
+    """Return a `Store` with the leases, the keys and the key history of an etcd database."""
     leases = [pb.Lease.FromString(value) for _, value in reader.bucket(b"lease")]
     sessions = sorted(
         (session_of(each.ID), each.TTL * 1000, "delete", 0, (), "", (), 0, each.TTL * 1000)
@@ -90,7 +91,10 @@ def _store(reader: BoltReader) -> Store:
 
 
 def _changes(reader: BoltReader, sessions: set[str]) -> Iterator[tuple[Any, ...]]:
-    """Yield one row for each change, in the format that `kvstore.snapshots.export` describes."""
+    """Yield one tuple for each put or deletion of a key in the database, in revision order.
+
+    The tuples have the format that `kvstore.snapshots.export` describes for changes.
+    """
     # For each key: the sequence number of the last change, and whether it was a deletion.
     last: dict[str, tuple[int, bool]] = {}
     sequence = 0

@@ -1,7 +1,8 @@
 """`shoal etcd restore`: starts a new cluster from another cluster's snapshot.
 
-The state is staged in a file in the data directory. The first leader replicates the state to all
-servers, and no server serves clients until then.
+The command writes the snapshot's state to a staging file in the data directory. The new cluster's
+first leader replicates that state to all servers. A server with a staging file does not serve
+clients until the state has been replicated.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from shoal.etcd.web.calls import Caller
 from shoal.node.revisions import MARGIN, above_lost_numbers
 from shoal.serf.files import replace
 
-#: The name of the staging file in the data directory.
+#: The name of the staging file: the file in the data directory that holds the state to restore.
 NAME: Final = "restore"
 
 #: The marker that precedes the checksum at the end of the staging file. A file without a checksum
@@ -50,10 +51,12 @@ def refuse_foreign(directory: Path) -> None:
 
 
 def prepare(snapshot: Path, directory: Path, *, bump_revision: int = 0) -> str:
-    """Write the staging file into a data directory; return a description of its contents.
+    """Convert a snapshot to a staging file, from which a server in `directory` restores its state.
 
-    New leases never get the ID of a lease that was granted after the snapshot was saved. Revisions
-    are kept by default, as `etcdutl snapshot restore` keeps them.
+    Return a summary for the user, which contains the number of keys and the revision.
+
+    New leases never get the ID of a lease that was granted after the snapshot was saved. As with
+    `etcdutl snapshot restore`, the revision numbers stay unchanged by default.
 
     Args:
         snapshot: A snapshot of etcd or of `shoal etcd`.
@@ -82,7 +85,7 @@ def prepare(snapshot: Path, directory: Path, *, bump_revision: int = 0) -> str:
 
 
 def read_prepared(directory: Path) -> bytes:
-    """Return the state that `prepare` has written.
+    """Return the serialised state from the staging file that `prepare` wrote into `directory`.
 
     Raises:
         CannotStart: The file is damaged.
@@ -100,7 +103,11 @@ def read_prepared(directory: Path) -> bytes:
 
 
 async def restore(backend: Backend, directory: Path, report: Callable[[str], None]) -> None:
-    """If a staging file exists, wait until the cluster has imported the file, then delete it."""
+    """Restore the state that `shoal etcd restore` has staged in `directory`, if there is any.
+
+    The leader imports the state, and other servers wait for the import to finish. The staging file
+    is deleted afterwards.
+    """
     file = directory / NAME
     if not file.exists():
         return
@@ -125,7 +132,11 @@ def _is_new(backend: Backend) -> bool:
 
 
 async def _import(backend: Backend, exported: bytes) -> None:
-    """Replicate the state to all servers; a new leader restarts an unfinished import."""
+    """Replicate the serialised state `exported` to all servers, in parts, through the Raft log.
+
+    If a part fails, return after a short delay. The current leader must then restart the import
+    from the first part.
+    """
     try:
         for part in parts(exported):
             await backend.change("Import", encoded(part), Caller({}, is_server=True))

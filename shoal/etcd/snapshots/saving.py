@@ -1,7 +1,8 @@
 """Writes the state in the format of etcd's database file.
 
-Rows are keyed by revision: 8 bytes, `_`, and 8 bytes that number the changes within one
-revision. The key of a deletion ends with `t`.
+Each row of the bbolt bucket `key` holds one version of an etcd key. The row's bbolt key consists of
+the revision (8 bytes), `_`, and the change's position within that revision (8 bytes). If the change
+is a deletion, the bbolt key has the suffix `t`.
 
 Source: etcd server/storage/mvcc/{kvstore,revision}.go, server/storage/schema.
 """
@@ -20,17 +21,19 @@ from shoal.etcd.state.state import State
 # (sequence of the change, revision, key, record or None for a deletion)
 _Row: TypeAlias = tuple[int, int, str, Any]
 
-#: The number of keys that `write_database` writes between two yields.
+#: The number of key versions that the generator `write_database` writes between two yields.
 STEP: Final = 1000
 
 _SEQUENCE, _OWNER = 7, 3
 
 
 def write_database(state: State, file: BinaryIO) -> Iterator[None]:
-    """Write the current state in steps; the state may be modified between the steps.
+    """Write `state` to `file` as an etcd database, one step per iteration of this generator.
+
+    The file contains the state as of the first step. The caller may modify `state` between steps.
 
     Args:
-        state: The state.
+        state: The keys, leases, users and roles to write.
         file: An empty file, opened for writing.
     """
     compacted = state.etcd.compacted_revision

@@ -1,6 +1,7 @@
-"""Initialises a cluster with another cluster's state, which is sent in parts through the log.
+"""Initialises a cluster with another cluster's state, replicated in parts through the Raft log.
 
-state      length of the first part (8 bytes), what `State.export` returns, the store's snapshot
+A serialised state consists of the length of the result of `State.export` (8 bytes), that result,
+and a snapshot of the key-value store.
 """
 
 from __future__ import annotations
@@ -16,21 +17,21 @@ from shoal.etcd.messages import pb
 from shoal.etcd.state import rules
 from shoal.etcd.state.state import Operations, Outcome, State
 
-#: The maximum number of state bytes per log entry.
+#: The maximum number of bytes of the imported state that one Raft log entry carries.
 PART_SIZE: Final = 1 << 20
 
 _LENGTH: Final = 8
 
 
 def export_state(state: State) -> bytes:
-    """Serialise a state as input for `parts`."""
+    """Serialise `state`, including its key-value store, for an import into a new cluster."""
     head = state.export()
     with SnapshotWriter(state.etcd.store.view()) as pieces:
         return b"".join((len(head).to_bytes(_LENGTH, "big"), head, *pieces))
 
 
 def import_state(exported: bytes) -> tuple[bytes, Store]:
-    """Return the arguments of `State.restore`, given the result of `export_state`."""
+    """Decode the result of `export_state` to the two arguments of `State.restore`."""
     behind = _LENGTH + int.from_bytes(exported[:_LENGTH], "big")
     reader = SnapshotReader(Store.importer)
     reader.feed(exported[behind:])
@@ -38,7 +39,7 @@ def import_state(exported: bytes) -> tuple[bytes, Store]:
 
 
 def parts(exported: bytes) -> Iterator[Any]:
-    """Yield the requests that import a state into a new cluster."""
+    """Split the serialised state `exported` into `ImportRequest` messages, and yield them."""
     for start in range(0, len(exported), PART_SIZE):
         part = exported[start : start + PART_SIZE]
         yield pb.ImportRequest(start=start, size=len(exported), part=part)

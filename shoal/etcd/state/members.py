@@ -1,6 +1,7 @@
 """Membership changes by operators, and alarms; both are replicated through the log.
 
-Gossip and Raft, not this module, determine which servers exist and which attributes they announce.
+This module only records the requests. The actual list of servers, and each server's name and URLs,
+come from gossip and from the Raft configuration.
 """
 
 from __future__ import annotations
@@ -17,7 +18,8 @@ from shoal.etcd.state.users import refused
 
 _ACTIVATE, _DEACTIVATE = 1, 2
 
-#: The cluster version, and the previous version, which is the only downgrade target.
+#: The etcd cluster version that the server reports. The only valid downgrade target is the previous
+#: minor version, which `_EARLIER` matches.
 CLUSTER_VERSION: Final = "3.5.0"
 _EARLIER: Final = re.compile(r"3\.4(\.\d+)?")
 _VERSION: Final = re.compile(r"\d+\.\d+(\.\d+)?")
@@ -25,11 +27,11 @@ _VALIDATE, _ENABLE, _CANCEL = range(3)
 
 
 def announced(state: State, raft_id: str, urls: Iterable[str]) -> int | None:
-    """Return the member ID that is reserved for one of the peer URLs `urls`.
+    """Return the member ID that `member add` has reserved for one of the peer URLs `urls`.
 
     Return None if no ID is reserved, or if the server `raft_id` has already claimed the ID.
 
-    A learner gets the same member ID again after it has lost its disk.
+    A learner that has lost its disk, and therefore has a new Raft ID, gets its previous member ID.
     """
     for number in sorted(state.awaited | state.learners):
         if set(urls) & set(state.peer_urls[number]) and state.numbers.get(raft_id) != number:
@@ -38,7 +40,7 @@ def announced(state: State, raft_id: str, urls: Iterable[str]) -> int | None:
 
 
 def _await(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Record a server that an operator has added."""
+    """Reserve a member ID for a server that an operator has added and that has not joined yet."""
     if message.isLearner and len(state.learners) >= message.learnersMax:
         raise refused("too many learner members in cluster")
     state.peer_urls[message.ID] = tuple(message.peerURLs)
@@ -49,7 +51,7 @@ def _await(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _enter(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Assign the reserved member ID to a server that has joined."""
+    """Give a server that has joined the member ID that is reserved for its peer URLs, if any."""
     number = announced(state, message.raftID, message.peerURLs)
     if number is not None:
         state.awaited.discard(number)
@@ -61,7 +63,7 @@ def _enter(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _publish(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Record a server's attributes, so that they are known while the server is down."""
+    """Record a server's name, URLs and feature level, for use while the server is down."""
     attributes = Attributes(message.name, message.clientURLs, message.peerURLs, message.level)
     state.attributes[message.ID] = attributes
     return state.etcd.revision, None
@@ -86,7 +88,7 @@ def _promote(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _hold(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Make a server a learner again, because it did not become a voter in time after promotion."""
+    """Undo a promotion: mark a server as a learner again, if it did not become a voter in time."""
     if message.ID in state.peer_urls:
         state.learners.add(message.ID)
     return state.etcd.revision, None
@@ -136,7 +138,7 @@ def _downgrade(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
     return state.etcd.revision, pb.DowngradeResponse(version=CLUSTER_VERSION)
 
 
-#: The write requests.
+#: The membership, alarm, checksum and downgrade requests that are replicated, by method name.
 CHANGES: Final[Operations] = {
     "Await": (pb.AwaitRequest, rules.root, _await),
     "Enter": (pb.EnterRequest, rules.root, _enter),

@@ -20,9 +20,10 @@ from shoal.etcd.messages import pb, translation
 from shoal.etcd.state import rules, shortcuts
 from shoal.etcd.state.state import NOSPACE, Operation, Operations, Outcome, State
 
-#: The prefix of the method name in a request that exceeds etcd's default limits. The server that
-#: receives a request checks the configured limits before replication, because all servers must
-#: apply an entry identically.
+#: The prefix that is added to a request's method name, as in `LargePut`, if the request exceeds
+#: etcd's default limits on size or operation count. Replicas apply such a request without checking
+#: the configured limits, because all servers must apply an entry identically. The server that
+#: receives the request checks those limits before replication.
 LARGE: Final = "Large"
 
 
@@ -39,7 +40,7 @@ def _range(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _need_space(state: State) -> None:
-    """Reject a write that needs space while the NOSPACE alarm is active."""
+    """Raise etcd's "database space exceeded" error if the NOSPACE alarm is active."""
     if state.alarms and any(kind == NOSPACE for _, kind in state.alarms):
         raise EtcdError(Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded")
 
@@ -68,7 +69,7 @@ def _txn(state: State, message: Any, now: int) -> Outcome:
 
 
 def _puts(operation: Any) -> bool:
-    """Return whether an operation of a transaction may write a key."""
+    """Return whether a transaction operation is a put, or a nested transaction with a put."""
     if operation.WhichOneof("request") != "request_txn":
         return bool(operation.HasField("request_put"))
     inner = operation.request_txn

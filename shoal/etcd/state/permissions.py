@@ -26,7 +26,7 @@ class Permission:
     Attributes:
         kind: `READ`, `WRITE` or `READ_AND_WRITE`.
         key: The first key.
-        range_end: The exclusive end; empty for a single key, one NUL for no upper bound.
+        range_end: The exclusive end; empty for a single key, a single NUL byte for no upper bound.
     """
 
     kind: int
@@ -39,7 +39,7 @@ class Permission:
 
 
 def interval(key: bytes, range_end: bytes) -> Interval:
-    r"""Return the keys that a request or a permission selects.
+    r"""Convert etcd's `key` and `range_end` to a pair (first key, exclusive end or None).
 
     >>> interval(b"a", b""), interval(b"a", b"c"), interval(b"a", NO_END)
     ((b'a', b'a\x00'), (b'a', b'c'), (b'a', None))
@@ -50,7 +50,7 @@ def interval(key: bytes, range_end: bytes) -> Interval:
 
 
 def covers(permissions: Iterable[Permission], kind: int, wanted: Interval) -> bool:
-    """Return whether permissions cover a whole range, individually or combined.
+    """Return whether `permissions` together allow the access `kind` to every key in `wanted`.
 
     >>> halves = [Permission(READ, b"a", b"b"), Permission(READ, b"b", b"c")]
     >>> covers(halves, READ, (b"a", b"c")), covers(halves, READ, (b"a", b"d"))

@@ -59,7 +59,7 @@ def _encode(key: str, value: bytes, created: int, modified: int, version: int, o
 
 
 def encode_records(records: Iterable[Record], *, keys_only: bool) -> bytes:
-    """Return records as fields of `RangeResponse`, without using the cache."""
+    """Encode stored key-value records as the `kvs` field of a `RangeResponse`, without caching."""
     parts = []
     for record in records:
         lock_and_ttl = record[LOCK_AND_TTL]
@@ -70,9 +70,10 @@ def encode_records(records: Iterable[Record], *, keys_only: bool) -> bytes:
 
 
 class Records:
-    """A cache of one store's encoded records, limited by `SIZE_MAX`.
+    """A cache of the protobuf encodings of one store's key-value pairs.
 
-    Each record is encoded as a field of `RangeResponse`.
+    Each pair is encoded as one element of the `kvs` field of a `RangeResponse`. The whole cache is
+    cleared when its size exceeds `SIZE_MAX` bytes.
     """
 
     def __init__(self) -> None:
@@ -87,7 +88,7 @@ class Records:
         self._size = 0
 
     def encode(self, records: Iterable[Record]) -> bytes:
-        """Return the encoded records."""
+        """Encode key-value records as the `kvs` field of a `RangeResponse`, using the cache."""
         kept, parts = self._kept, []
         for record in records:
             found = kept.get(record[KEY])
@@ -100,7 +101,7 @@ class Records:
         return b"".join(parts)
 
     def encode_entry(self, entry: Entry) -> bytes:
-        """Return the encoding of a single entry."""
+        """Encode one key-value entry as a `kvs` element of a `RangeResponse`, using the cache."""
         found = self._kept.get(entry[KEY])
         if found is not None and found[0] == entry[MOD_REVISION]:
             return found[1]

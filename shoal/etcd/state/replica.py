@@ -1,6 +1,7 @@
 """One server's replica of the state, which runs etcd's requests in log order.
 
-snapshot   length of the first part (8 bytes), what `State.export` returns, the base's snapshot
+A snapshot consists of the length of the result of `State.export` (8 bytes), that result, and the
+snapshot that the base class `FrontendReplica` writes.
 """
 
 from __future__ import annotations
@@ -34,7 +35,8 @@ class EtcdReplica(FrontendReplica):
     """One server's replica of the keys, leases and users.
 
     Attributes:
-        state: The whole state. Callers may only read or watch the state, and must not modify it.
+        state: The replicated keys, leases, users, membership records and alarms. Callers may read
+            the state and create watches, but must not modify the state.
     """
 
     __slots__ = ("state",)
@@ -50,7 +52,8 @@ class EtcdReplica(FrontendReplica):
         """Return whether a server may become a voter; a learner may not until it is promoted.
 
         While the cluster has learners, a server whose member ID is not known yet could be a
-        learner. Such a server may become a voter only if `replaces` is true.
+        learner. Such a server may become a voter only if `replaces` is true, which means that the
+        server replaces a voter with the same member name.
         """
         number = self.state.numbers.get(server)
         if number is None:
@@ -58,7 +61,7 @@ class EtcdReplica(FrontendReplica):
         return number not in self.state.learners
 
     def run(self, request: bytes, now: int) -> bytes:
-        """Run a request; return the response."""
+        """Apply an encoded write at the time `now`, in milliseconds; return the response."""
         answer = self._answer(CHANGES, request, now)
         self.store = self.state.etcd.store  # restoring a snapshot replaces the store
         return answer

@@ -4,8 +4,8 @@
     answer     0, revision (8 bytes), the message without its header; or the code of an error and
                its text
 
-A response header identifies the server that responds to the client, so only that server can
-write it.
+The encoded response omits etcd's `ResponseHeader`. That header identifies the server to which the
+client is connected, so only that server can add the header.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _REVISION: Final = 8
 
 
 def encode_request(method: str, user: str, message: bytes) -> bytes:
-    """Encode a request.
+    """Encode a method name, a user name and the client's protobuf message as one request.
 
     >>> decode_request(encode_request("Put", "root", b"...")[1:])
     ('Put', 'root', b'...')
@@ -52,7 +52,7 @@ def encode_error(error: EtcdError) -> bytes:
 
 
 def decode_answer(data: bytes) -> tuple[int, bytes]:
-    """Return the revision, and the message without its header.
+    """Decode a response to the revision and the protobuf message without its `ResponseHeader`.
 
     Raises:
         EtcdError: The response is an error.

@@ -39,7 +39,10 @@ def range_(state: State, user: str, message: Any) -> None:
 
 
 def put(state: State, user: str, message: Any) -> None:
-    """Require write permission on the key, and on all other keys attached to the given lease."""
+    """Require write permission on the key, and on all keys attached to the request's lease.
+
+    If the request sets `prev_kv`, read permission on the key is required too.
+    """
     state.users.check_keys(user, WRITE, message.key)
     if message.prev_kv:
         state.users.check_keys(user, READ, message.key)
@@ -48,7 +51,7 @@ def put(state: State, user: str, message: Any) -> None:
 
 
 def delete_range(state: State, user: str, message: Any) -> None:
-    """Require write permission on the range to delete."""
+    """Require write permission on the range to delete, and read permission if `prev_kv` is set."""
     state.users.check_keys(user, WRITE, message.key, message.range_end)
     if message.prev_kv:
         state.users.check_keys(user, READ, message.key, message.range_end)
@@ -81,7 +84,7 @@ def lease_revoke(state: State, user: str, message: Any) -> None:
 
 
 def lease_time_to_live(state: State, user: str, message: Any) -> None:
-    """Require read permission on a lease's keys in order to list them."""
+    """Require an authenticated user, and read permission on the lease's keys if `keys` is set."""
     known(state, user, message)
     if message.keys:
         _lease(state, user, message.ID, READ)
@@ -94,7 +97,7 @@ def own_user(state: State, user: str, message: Any) -> None:
 
 
 def own_role(state: State, user: str, message: Any) -> None:
-    """Allow users to read their own roles, and `root` to read any role."""
+    """Allow users to read the roles that they were granted, and `root` to read any role."""
     found = state.users.users.get(user)
     if found is None or message.role not in found.roles:
         state.users.check_root(user)

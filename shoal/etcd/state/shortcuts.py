@@ -1,8 +1,8 @@
 """Fast paths for the most common requests.
 
 The fast paths cover a read or write of one key, and the compare-and-swap that Kubernetes, Patroni
-and locks use. The responses and the resulting state are identical to those of `operations`, which
-handles all other requests.
+and locks use. The responses and the resulting state are the same as with the general implementation
+in the module `operations`, which handles all other requests.
 """
 
 from __future__ import annotations
@@ -17,10 +17,12 @@ from kvstore.entry import CREATE_REVISION, MOD_REVISION, VERSION
 from shoal.etcd.state.records import field, varint
 from shoal.etcd.state.state import Outcome, State
 
-#: A request of up to this many bytes always fits into the log.
+#: The maximum size in bytes of a request that may use a fast path. A request of this size always
+#: fits into a Raft log entry.
 SIZE_MAX: Final = 1 << 20
 
-#: For each comparison target: the value's position in an entry, and the field with the operand.
+#: For each numeric `Compare.target`, in enum order: the tuple index of the compared value in a
+#: store entry, and the name of the `Compare` field that holds the operand.
 _TARGETS: Final = (
     (VERSION, "version"),
     (CREATE_REVISION, "create_revision"),
@@ -54,9 +56,10 @@ def read(state: State, message: Any) -> bytes | None:
 
 
 def put(state: State, message: Any, now: int) -> bool:
-    """Execute a put that has only a key and a value; return False for any other put.
+    """Execute a put that has only a key and a value, and return True.
 
-    A put that is larger than `SIZE_MAX` is not executed either.
+    Return False, and change nothing, if the put has a lease or any option, or is larger than
+    `SIZE_MAX` bytes.
     """
     if message.lease or not _is_plain(message) or message.ByteSize() > SIZE_MAX:
         return False
@@ -116,7 +119,7 @@ def _compared(state: State, compare: Any) -> bool | None:
 
 
 def _response(kind: bytes, revision: int, body: bytes) -> bytes:
-    """Return the response to the operation that a transaction executed.
+    """Encode the result of one transaction operation as an element of `TxnResponse.responses`.
 
     The response header contains only the revision.
     """

@@ -25,7 +25,8 @@ class Attributes(NamedTuple):
         name: The server's name.
         client_urls: The server's client URLs, separated by commas.
         peer_urls: The server's peer URLs, separated by commas.
-        level: The server's feature level.
+        level: The server's feature level, a number that increases with each release that adds
+            features that all servers must support.
     """
 
     name: str = ""
@@ -41,10 +42,10 @@ class State:
         etcd: The keys and leases.
         users: The users and roles.
         peer_urls: The peer URLs that operators have set, by member ID.
-        attributes: Each server's last announced attributes, by member ID.
+        attributes: The name, URLs and feature level that each server last announced, by member ID.
         awaited: The member IDs of servers that were added and have not joined yet.
-        numbers: The member IDs that were reserved for servers before they joined, by Raft
-            ID.
+        numbers: Maps a server's Raft ID to its etcd member ID, for the servers whose member ID was
+            reserved by `member add` before they joined.
         learners: The member IDs of servers that are non-voters until an operator promotes
             them.
         removed: The member IDs of servers that must not rejoin.
@@ -53,9 +54,9 @@ class State:
         incoming: While a snapshot is being imported, the parts of the snapshot that have arrived so
             far.
         records: A cache of recently read keys, encoded for clients.
-        usage: The size of the database.
-        checksum: A pair of the last revision for which a leader published a checksum, and that
-            checksum. Snapshots do not contain this attribute.
+        usage: Tracks the database size in bytes, for the storage quota.
+        checksum: The revision and the checksum of all keys at that revision, as last published by a
+            leader; None if no checksum is known. Snapshots do not contain this attribute.
     """
 
     def __init__(self) -> None:
@@ -91,9 +92,9 @@ class State:
         return bytes(msgpack.packb(parts))
 
     def restore(self, exported: bytes, store: Store) -> None:
-        """Replace the whole state with the result of `export` and with `store`.
+        """Replace the whole state: keys and leases come from `store`, and the rest from `exported`.
 
-        Open watches continue on the new state.
+        `exported` is a result of `export`. Open watches continue on the new state.
         """
         parts = msgpack.unpackb(exported)
         self.users = Users.restore(parts["users"])
@@ -118,11 +119,14 @@ class State:
 #: message, encoded bytes, or None if the response has only a header.
 Outcome: TypeAlias = tuple[int, Any]
 
-#: Runs a request, given the state, the client's message and the timestamp of the log entry.
+#: A function that runs a request. The arguments are the state, the client's protobuf message and
+#: the timestamp of the log entry in milliseconds.
 Operation: TypeAlias = Callable[[State, Any, int], Outcome]
 
-#: Rejects a request that the named user may not make.
+#: An authorisation check. The arguments are the state, a user name and the client's protobuf
+#: message. The function raises `EtcdError` if the user lacks permission for the request.
 Rule: TypeAlias = Callable[[State, str, Any], None]
 
-#: By method name: the message class, the authorisation rule, and the operation.
+#: Maps a method name to the request's protobuf class, its authorisation check, and the function
+#: that runs the request.
 Operations: TypeAlias = dict[str, tuple[Any, Rule, Operation]]

@@ -10,7 +10,8 @@ from kvstore.dialects.etcd import Etcd
 from kvstore.entry import KEY, VALUE, Record
 from kvstore.store import Store
 
-#: The size in bytes of an empty database, and the overhead of each key version or lease.
+#: `EMPTY` is the size of an empty database, and `OVERHEAD` is the size that is added for each key
+#: version or lease. Both are in bytes.
 EMPTY, OVERHEAD = 4096, 64
 
 
@@ -19,7 +20,7 @@ def _size(record: Record | None) -> int:
 
 
 class Usage:
-    """Counts the bytes of a store incrementally, from the store's history.
+    """Tracks the size of a store in bytes, by processing each new change in the store's history.
 
     Args:
         etcd: The keys and leases. `etcd.store` may be replaced between calls.
@@ -53,7 +54,7 @@ class Usage:
         return EMPTY + self._live + history + OVERHEAD * len(state.sessions.table)
 
     def update(self) -> None:
-        """Add the store's new changes to the totals.
+        """Update the byte counts with the store's changes since the previous call.
 
         Call this method before a compaction. Otherwise the compaction may discard uncounted
         changes, and the next call must then recount all keys.

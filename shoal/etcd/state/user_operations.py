@@ -16,7 +16,7 @@ from shoal.etcd.state.users import Users, refused
 
 
 def _change(change: Callable[[Users, Any], None]) -> Operation:
-    """Return an operation whose response has only the header."""
+    """Wrap `change`, which modifies users or roles, as an operation with an empty response."""
 
     def operate(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
         change(state.users, message)
@@ -33,7 +33,10 @@ def _read(read: Callable[[Users, Any], Any]) -> Operation:
 
 
 def _password(message: Any) -> bytes:
-    """Return the password hash, which the server that received the request computed."""
+    """Return the password hash from the base64 field `hashedPassword` of a request.
+
+    The server that received the request has already replaced the password with the hash.
+    """
     try:
         return base64.b64decode(message.hashedPassword, validate=True)
     except binascii.Error:
@@ -82,7 +85,7 @@ def _kind(method: str) -> Any:
     return getattr(pb, f"Auth{method.removeprefix('Auth')}Request")
 
 
-#: The write requests.
+#: The Auth requests that modify the state, by method name.
 CHANGES: Final[Operations] = {
     method: (_kind(method), rules.root, _change(change)) for method, change in _CHANGES.items()
 }

@@ -21,7 +21,7 @@ from shoal.etcd.state.permissions import (
     interval,
 )
 
-#: The name of the user and the role that have all permissions.
+#: The name of the role that has all permissions, and also the name of the administrator user.
 ROOT: Final = "root"
 
 
@@ -48,9 +48,11 @@ class Users:
 
     Attributes:
         is_enabled: Whether authentication is enabled.
-        revision: The auth revision: 1 plus the number of changes.
+        revision: The auth revision, which starts at 1 and increases with each change to users,
+            roles or `is_enabled`.
         users: The users by name.
-        roles: The permissions of each role, by key and range end.
+        roles: Maps each role name to the role's permissions, which are indexed by
+            `(key, range_end)`.
     """
 
     def __init__(self) -> None:
@@ -62,7 +64,7 @@ class Users:
     # --- permissions
 
     def is_root(self, name: str) -> bool:
-        """Return whether a user has all permissions."""
+        """Return whether the user `name` has the `root` role, which grants all permissions."""
         user = self.users.get(name)
         return user is not None and ROOT in user.roles
 
@@ -86,7 +88,9 @@ class Users:
             raise refused("permission denied", Code.PERMISSION_DENIED)
 
     def check_keys(self, name: str, kind: int, key: bytes, range_end: bytes = b"") -> None:
-        """Reject a request for keys that the user lacks permission to read or write.
+        """While authentication is enabled, require that the user `name` may access a key range.
+
+        `kind` is the required access: `READ` or `WRITE`.
 
         Raises:
             EtcdError: The permission is missing.
@@ -130,7 +134,7 @@ class Users:
         self.revision += 1
 
     def user(self, name: str) -> User:
-        """Return a user."""
+        """Return the user `name`; raise `EtcdError` if there is no such user."""
         if name not in self.users:
             raise refused("user name not found")
         return self.users[name]
@@ -143,7 +147,7 @@ class Users:
         self.revision += 1
 
     def change_password(self, name: str, password: bytes) -> None:
-        """Change a user's password."""
+        """Replace the password hash of the user `name` with the bcrypt hash `password`."""
         self.user(name).password = password
         self.revision += 1
 
@@ -182,7 +186,7 @@ class Users:
         return self.roles[name]
 
     def permissions(self, name: str) -> list[Permission]:
-        """Return the permissions of a role in the order of keys."""
+        """Return the permissions of the role `name`, sorted by the first key of their ranges."""
         role = self.role(name)
         if name == ROOT:
             return [Permission(READ_AND_WRITE, b"", NO_END)]
@@ -212,7 +216,7 @@ class Users:
         self.revision += 1
 
     def _keep_root(self, name: str) -> None:
-        """While authentication is enabled, reject a change to the user or role named `root`."""
+        """Raise `EtcdError` if `name` is `root` and authentication is enabled."""
         if self.is_enabled and name == ROOT:
             raise refused("invalid auth management", Code.INVALID_ARGUMENT)
 

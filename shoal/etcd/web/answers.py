@@ -1,4 +1,7 @@
-"""Compact JSON, as Go writes it, so that a script's `grep '"health":"true"'` matches."""
+"""Encodes JSON responses without whitespace, as upstream etcd does.
+
+Scripts depend on this format, for example with `grep '"health":"true"'`.
+"""
 
 from __future__ import annotations
 

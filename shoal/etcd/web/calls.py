@@ -1,7 +1,7 @@
 """gRPC on the server side of an HTTP/2 connection: calls, their messages and their status.
 
-A method is a coroutine function that receives the call. Unary methods take one message and
-return one; streaming methods read and send any number.
+Each gRPC method is implemented by an asynchronous function. A unary method takes one message and
+returns one message. A streaming method takes the call, and reads and sends any number of messages.
 
 Source: gRPC's PROTOCOL-HTTP2.md.
 """
@@ -35,7 +35,7 @@ _OK: Final = write_headers([(b"grpc-status", b"0")])
 
 @frozen
 class Caller:
-    """The origin of a call.
+    """The information that identifies the client of a gRPC call.
 
     Attributes:
         metadata: The headers of the call, by lower-case name.
@@ -61,10 +61,10 @@ class Exchange(Protocol):
 
 
 class Call:
-    """One call of a client.
+    """The server side of one gRPC call, on one HTTP/2 stream.
 
     Attributes:
-        caller: The origin of the call.
+        caller: The client's request headers and certificate name.
     """
 
     __slots__ = (
@@ -180,7 +180,7 @@ class Call:
         return bool(self._messages)
 
     def run(self) -> None:
-        """Start the method."""
+        """Start the gRPC method's handler; the call ends when the handler finishes."""
         method = self.method
         try:
             if method.respond is not None:
@@ -201,7 +201,7 @@ class Call:
         self._fail(error)
 
     def _ended(self, task: asyncio.Future[Any] | PendingRequest[Any]) -> None:
-        """End the call with the outcome of its method."""
+        """Send the result or the error of the finished handler `task`, which ends the gRPC call."""
         if task.cancelled():
             return
         error = task.exception()
@@ -237,7 +237,7 @@ class Call:
 
 
 class Telemetry:
-    """Counts a server's calls.
+    """Counts a server's gRPC calls and client traffic, for metrics.
 
     Attributes:
         started: The number of started calls, by path.
@@ -262,8 +262,8 @@ class Method:
 
     Attributes:
         path: The method's path, such as `/etcdserverpb.KV/Range`.
-        respond: For a unary method, returns the response to a message.
-        stream: For a streaming method, reads and sends messages.
+        respond: The handler of a unary method, which returns the response to a request message.
+        stream: The handler of a streaming method, which reads and sends messages.
     """
 
     path: str
@@ -272,12 +272,14 @@ class Method:
 
 
 class Calls:
-    """The gRPC calls of one connection; the connection's `Owner`.
+    """Dispatches the streams of one HTTP/2 connection to gRPC methods.
+
+    This class implements the `Owner` protocol, through which the connection reports stream events.
 
     Args:
-        methods: All methods by their paths.
+        methods: The gRPC methods, by request path.
         certificate_name: The common name in the client's certificate; "" without a certificate.
-        telemetry: Counts calls.
+        telemetry: The counters of started and completed calls, for metrics.
         message_max: Maximum size of a client's message in bytes.
     """
 
@@ -299,7 +301,7 @@ class Calls:
         self._caller = Caller({}, certificate_name)
 
     def began(self, stream: Stream, headers: Sequence[Header]) -> None:
-        """Handle the headers of a call."""
+        """Create the gRPC call for a new HTTP/2 stream, given the stream's request headers."""
         assert self.connection is not None
         if headers is not self._last:
             metadata = dict(headers)
@@ -323,7 +325,7 @@ class Calls:
             call.run()
 
     def received(self, stream: Stream, data: bytes) -> None:
-        """Handle a part of a call's messages."""
+        """Pass request body bytes to the stream's call; start a unary call once it is complete."""
         call: Call = stream.call
         try:
             call.received(data)

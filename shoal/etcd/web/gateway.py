@@ -20,7 +20,8 @@ from shoal.etcd.web.calls import Caller, Method
 from shoal.etcd.web.json_requests import parse, split_objects
 from shoal.etcd.web.origins import cors_headers
 
-#: The path of each method, after the version prefix.
+#: Each line has a URL path, without the version prefix such as `/v3/`, and the gRPC method that
+#: serves the path.
 _PATHS: Final = """
 kv/range KV/Range
 kv/put KV/Put
@@ -96,7 +97,7 @@ class Gateway:
     """Serves JSON requests.
 
     Args:
-        methods: The methods of gRPC by their paths.
+        methods: The gRPC methods, by gRPC request path.
         size_max: Maximum size of one JSON message in bytes.
     """
 
@@ -124,7 +125,11 @@ class Gateway:
 
 
 class _JsonCall:
-    """One gateway call. Each streamed response is a line of the body or a WebSocket message."""
+    """One call of a gRPC method through the JSON gateway.
+
+    Each response of a streaming method is sent as one line of the HTTP response body, or as one
+    WebSocket message.
+    """
 
     def __init__(self, request: web.BaseRequest, method: Method, size_max: int) -> None:
         self._request = request

@@ -14,12 +14,15 @@ from kvstore.dialects.etcd.messages import Code, EtcdError
 
 _BASE64: Final = re.compile(r"[A-Za-z0-9+/]*={0,2}")
 
-#: The tokens that determine where a value ends: braces, quotes and escape sequences.
+#: Matches the characters that determine where a JSON object ends: braces, quotes and escape
+#: sequences.
 _SYNTAX: Final = re.compile(r'[{}"]|\\.?', re.DOTALL)
 
 
 def parse(text: str, kind: Any) -> bytes:
-    """Return a message in the wire format. Unknown fields are ignored, as in etcd.
+    """Convert the JSON string `text` to a serialised protobuf message of the class `kind`.
+
+    Unknown fields are ignored, as in etcd.
 
     Raises:
         EtcdError: The text is not a valid message.
@@ -57,7 +60,9 @@ def _check_field(value: Any, field: Any) -> None:
 
 
 async def split_objects(chunks: AsyncIterable[bytes], size_max: int) -> AsyncIterator[str]:
-    """Yield each JSON object of a body as soon as it is complete, then any remaining text.
+    """Split a streamed request body into JSON objects, and yield each object once it is complete.
+
+    Any text that remains at the end of the body is yielded last.
 
     Raises:
         EtcdError: An object is too large, or the body is not UTF-8.

@@ -13,7 +13,8 @@ from typing import Final
 from shoal.etcd.http2.connection import Connection
 from shoal.etcd.settings import Keepalive
 
-#: The number of too-frequent pings that are tolerated between two responses.
+#: The maximum number of client pings that may violate the minimum ping interval. One more such ping
+#: closes the connection. The count is reset whenever the server sends a response.
 STRIKES_MAX: Final = 2
 
 

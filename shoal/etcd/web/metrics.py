@@ -1,4 +1,4 @@
-"""A server's metrics, by the names that etcd's dashboards and alerts use.
+"""A server's Prometheus metrics, which have the names that etcd's dashboards and alerts use.
 
 Source: etcd's documentation "Metrics"; etcd contrib/mixin, for the dashboards' queries.
 """

@@ -13,7 +13,7 @@ from shoal.etcd.settings import Settings
 
 
 def refusal(settings: Settings, request: web.BaseRequest) -> web.Response | None:
-    """Return the response for a request whose host or origin is not allowed, or None."""
+    """Return an error response if the `Host` or `Origin` header is not allowed; otherwise None."""
     host = re.sub(r":\d+$", "", request.headers.get("Host", "")).strip("[]").lower()
     if settings.host_whitelist and not request.secure and host not in settings.host_whitelist:
         return web.Response(status=421, text="the Host header is not in --host-whitelist\n")

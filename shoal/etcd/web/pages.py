@@ -1,4 +1,4 @@
-"""Pages for probes, operators and Prometheus: health, version and metrics.
+"""The HTTP endpoints `/health`, `/livez`, `/readyz`, `/version` and `/metrics`.
 
 Source: etcd server/etcdserver/api/etcdhttp/{health,version}.go.
 """
@@ -16,7 +16,7 @@ from shoal.etcd.services.backend import VERSION, Backend
 from shoal.etcd.web.answers import json_response
 from shoal.metrics import CONTENT_TYPE
 
-#: The kinds of alarms by their numbers.
+#: The protobuf descriptors of etcd's alarm types, by enum number.
 ALARMS: Final = pb.AlarmRequest.DESCRIPTOR.fields_by_name["alarm"].enum_type.values_by_number
 
 _TRUE: Final = ("true", "1", "t", "T", "TRUE", "True")
@@ -28,7 +28,7 @@ async def answer_page(
     """Serve a request; return None if its path is not a status page.
 
     Args:
-        backend: This server's access to the cluster state.
+        backend: The interface through which this server reads and changes the replicated state.
         metrics: Returns the metrics in the format that Prometheus reads.
         request: The request.
     """
@@ -59,7 +59,10 @@ def _alarm(backend: Backend, excluded: Sequence[str]) -> str:
 
 
 async def _trouble(backend: Backend, *, is_local: bool) -> str:
-    """Return the reason why requests fail, or "" if the server is healthy."""
+    """Return the reason why a linearizable read fails, or "" if the read succeeds.
+
+    If `is_local` is true, skip the check and return "".
+    """
     if is_local:
         return ""
     if not backend.node.raft.leader:

@@ -19,21 +19,22 @@ from shoal.etcd.web.keepalive import KeepaliveMonitor
 #: The grace period in seconds for connections to close when the server stops.
 FAREWELL: Final = 0.2
 
-#: Seconds after a client's ping during which the acknowledgement of the next ping is deferred.
-#: gRPC's Go client pings after every response to estimate the bandwidth, unless a ping is
-#: outstanding. Each of those pings costs both sides a read and a write.
+#: The length in seconds of a period that begins with a client's ping. If the client pings again
+#: during that period, the server delays the acknowledgement until the period ends. gRPC's Go client
+#: pings after every response to estimate the bandwidth, unless a ping is outstanding. Each of those
+#: pings costs both sides a read and a write.
 PING_INTERVAL: Final = 0.02
 
 
 class Port:
-    """The connections of one or more listening ports.
+    """An asyncio protocol factory that tracks the client connections of one or more listeners.
 
     Args:
         methods: The gRPC methods by path.
         http: Serves the HTTP/1.1 connections.
         telemetry: Counts calls and bytes.
-        answer_soon: Schedules a connection's `write_frames` for the end of this loop
-            iteration.
+        answer_soon: A function that schedules a call of a connection's `write_frames` method for
+            the end of the current event-loop iteration.
         settings: The server's settings, for the limits of a connection.
     """
 
@@ -57,7 +58,7 @@ class Port:
         return PortConnection(self)
 
     async def close(self) -> None:
-        """End all connections."""
+        """Close all client connections; abort those still open after `FAREWELL` seconds."""
         for connection in tuple(self.connections):
             connection.end()
         with suppress(TimeoutError):
@@ -70,7 +71,7 @@ class Port:
 
 
 class PortConnection(asyncio.Protocol):
-    """A connection of a client."""
+    """One client connection, which is served as gRPC or handed over to the HTTP/1.1 server."""
 
     def __init__(self, port: Port) -> None:
         self._port = port
@@ -82,7 +83,7 @@ class PortConnection(asyncio.Protocol):
         self._keepalive = KeepaliveMonitor(port.settings.keepalive, self._ping, self.abort)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Start serving the socket."""
+        """Register the new connection, and start its keepalive monitoring."""
         self._transport = cast("asyncio.Transport", transport)
         self._port.connections.add(self)
         self._keepalive.start()
@@ -110,7 +111,7 @@ class PortConnection(asyncio.Protocol):
             self.close()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
-        """End all calls."""
+        """Stop the connection's timers, and cancel all of its gRPC calls."""
         if self._ping_timer is not None:
             self._ping_timer.cancel()
         self._keepalive.stop()
@@ -196,7 +197,7 @@ class PortConnection(asyncio.Protocol):
         protocol.data_received(self._first)
 
     def _wake(self) -> None:
-        """Schedule a single write for all responses of this event-loop iteration."""
+        """Schedule one socket write for all responses of the current event-loop iteration."""
         if not self._is_receiving and not self._will_flush:
             self._will_flush = True
             self._port.answer_soon(self)

@@ -1,4 +1,4 @@
-"""TLS for clients, with etcd's flags."""
+"""Builds the TLS context of the client port from etcd's TLS flags."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def tls_context(settings: Settings) -> ssl.SSLContext:
     If `trusted_ca_file` is set, clients must present a certificate.
 
     Raises:
-        CannotStart: A file can't be used; the message names its flag.
+        CannotStart: A TLS file or setting is invalid. The error message names the flag.
     """
     files = settings.cert_file, settings.key_file, settings.trusted_ca_file
     return ReloadingContext(partial(_build, settings), (*files, settings.client_crl_file))
