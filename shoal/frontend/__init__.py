@@ -1,7 +1,8 @@
-"""Shared code for servers that implement another product's protocol on a replicated state.
+"""Code that Shoal's etcd-compatible and ZooKeeper-compatible servers share.
 
-`server` is the base class of such a server, `node` is its cluster member, and `replica` executes
-requests from the log. `restarts` restarts a server after a full disk, and `tls` configures its
-client ports. `testing` runs a server inside a test, and `faults` injects faults between that server
-and its clients.
+The module `server` has the base class of both servers, `node` has the Shoal node that runs gossip
+and Raft for a server, and `replica` executes requests from the Raft log. `restarts` restarts a
+server that stopped because its disk was full, and `tls` configures TLS on the client ports.
+`testing` runs a server inside a test, and `faults` injects faults between that server and its
+clients.
 """

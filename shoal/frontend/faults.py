@@ -22,11 +22,11 @@ class Faults:
         self._waiting: deque[Callable[[], None]] = deque()
 
     def cut(self) -> None:
-        """Hold back all traffic in both directions."""
+        """Queue all traffic in both directions instead of delivering it, until `heal` is called."""
         self._is_cut = True
 
     def slow(self, seconds: float) -> None:
-        """Delay all traffic in both directions by the given time."""
+        """Delay all traffic in both directions by `seconds`, until `heal` is called."""
         self._delay = seconds
 
     def heal(self) -> None:
@@ -36,9 +36,11 @@ class Faults:
             self._waiting.popleft()()
 
     def carry(self, deliver: Callable[[], None], *, is_late: bool = False) -> None:
-        """Call `deliver` now, after the injected delay, or when a cut is healed.
+        """Call `deliver` as soon as the injected faults allow.
 
-        `is_late` means that the delay has already elapsed.
+        After `cut`, the call is queued until `heal`. After `slow`, the call is delayed, unless
+        `is_late` indicates that the delay has already elapsed. Without a fault, the call is
+        immediate.
         """
         if self._is_cut:
             self._waiting.append(deliver)

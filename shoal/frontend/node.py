@@ -24,8 +24,9 @@ from shoal.node.state.replicated_store import ReplicatedStore
 #: Seconds between checks of whether a leadership transfer has completed.
 TRANSFER_PAUSE: Final = 0.01
 
-#: Seconds to wait for all initial servers before a majority bootstraps a new cluster. The delay
-#: also lets servers with empty disks find a server that still has the data.
+#: Seconds to wait for all initial servers to appear. After this time, a majority of the initial
+#: servers may bootstrap a new cluster. The delay also lets servers with empty disks find a server
+#: that still has the data.
 BOOTSTRAP_DELAY: Final = 5.0
 
 #: The number of unacknowledged pings after which a server is considered unreachable.
@@ -35,11 +36,12 @@ T = TypeVar("T")
 
 
 class FrontendNode(NodeCore):
-    """A cluster member with a replica of the state.
+    """The Shoal node of an etcd or ZooKeeper server: runs gossip and Raft, and has a replica.
 
     Attributes:
         copy: The local replica, which may be out of date.
-        on_change: Called after each batch of entries, before the node sends the responses.
+        on_change: Called after the replica has applied a batch of log entries, and before the node
+            sends the responses for those entries.
         on_failure: Called when the node has stopped unexpectedly, for example after a disk error.
     """
 
@@ -98,7 +100,7 @@ class FrontendNode(NodeCore):
         return self._service.timings
 
     def force_leave(self, name: str) -> None:
-        """Mark a failed member as left; a live member is not affected."""
+        """Change the gossip status of the failed server `name` to left; ignore a live server."""
         known = [each for each in self.machine.servers.values() if each.name == name]
         if known and not known[0].is_alive:
             self._call(self.machine.force_leave, name)
@@ -135,7 +137,7 @@ class FrontendNode(NodeCore):
         super()._handle(output)
 
     async def transfer(self, raft_id: str) -> None:
-        """Transfer leadership, and wait until this server is no longer the leader."""
+        """Transfer leadership to the server `raft_id`; wait until this server is not the leader."""
         self._store.transfer(raft_id, asyncio.get_running_loop().time())
         while self.leads:  # noqa: ASYNC110 - the wait ends within milliseconds
             await asyncio.sleep(TRANSFER_PAUSE)
@@ -153,7 +155,7 @@ class FrontendNode(NodeCore):
     def begin_read(self, request: bytes, read: Decode[T]) -> Awaitable[T]:
         """Start a linearizable read.
 
-        The arguments are the same as for `begin_change`.
+        `read` converts the outcome, which is the response or an error, to the result.
         """
         return self.local_client.read(request, read)
 
@@ -182,7 +184,7 @@ class FrontendNode(NodeCore):
         await self.until(lambda: self.copy.index >= index)
 
     async def until(self, holds: Callable[[], bool]) -> None:
-        """Wait until a condition on the local replica holds."""
+        """Wait until `holds()` is true; check again after each change of the local replica."""
         while not holds():
             self._moved = self._moved or asyncio.Event()
             await self._moved.wait()

@@ -1,4 +1,4 @@
-"""A replica whose state is changed by the requests of another product's protocol.
+"""The base class of replicas that execute etcd or ZooKeeper requests from the Raft log.
 
 Each log entry contains a request as the client sent it. Every server executes the request when it
 applies the entry, so the request is atomic. Execution must be deterministic: it may use only the
@@ -19,8 +19,8 @@ from shoal.node.state.replica import Replica
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Refused
 
-#: The first byte of a request. No `kvstore` command begins with this byte, because msgpack never
-#: uses 0xC1.
+#: The prefix byte that marks an etcd or ZooKeeper request. No `kvstore` command begins with this
+#: byte, because msgpack never uses 0xC1.
 REQUEST: Final = b"\xc1"
 
 #: The total size of log entries, in bytes, after which a snapshot is due. If the last snapshot is
@@ -36,7 +36,8 @@ class FrontendReplica(Replica):
         changed: Called after an entry has been applied or a snapshot has been restored.
         size: The size of the last snapshot plus all later entries, in bytes.
         size_since: The size of the entries since the last snapshot, in bytes.
-        is_snapshot_wanted: Whether a snapshot is to be written after the next entry.
+        is_snapshot_wanted: Whether a snapshot has been requested regardless of the log size. The
+            snapshot is written after the next log entry is applied.
     """
 
     __slots__ = ("changed", "is_snapshot_wanted", "size", "size_since")
@@ -53,9 +54,10 @@ class FrontendReplica(Replica):
     # --- for subclasses
 
     def run(self, request: bytes, now: int) -> bytes:
-        """Execute a request at `now`, in milliseconds; return a non-empty response.
+        """Execute a write request, and return a non-empty response.
 
-        Errors must be returned as responses, because an exception would stop every server.
+        `now` is the timestamp of the request's log entry, in milliseconds. Errors must be returned
+        as responses, because an exception would stop every server.
         """
         raise NotImplementedError
 
@@ -66,7 +68,11 @@ class FrontendReplica(Replica):
     # --- as of `Replica`
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:
-        """Reject raw store commands from other nodes, because they would bypass access control."""
+        """Return `Refused` for a request of Shoal's own store API, and None for other requests.
+
+        Store API requests are rejected because they would bypass etcd's or ZooKeeper's access
+        control.
+        """
         payload = data
         if kind == RequestKind.WRITE:
             try:

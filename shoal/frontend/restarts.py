@@ -1,7 +1,8 @@
 """Runs a server, and restarts the server if it fails because its disk is full.
 
-The whole server is restarted, not only its node. Clients' watches belong to the node's replica, and
-would never fire again if their connections outlived that replica.
+The restart includes the client connections, not only the server's Shoal node. A restarted node has
+a new replica, so the watches that clients registered on the old replica would never fire again if
+the connections stayed open.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The lifecycle of a server that implements another product's protocol."""
+"""Startup and shutdown logic that the etcd-compatible and ZooKeeper-compatible servers share."""
 
 from __future__ import annotations
 
@@ -25,11 +25,12 @@ class FrontendServer(ABC):
     A subclass starts its components and adds their cleanup callbacks to `_stack`.
 
     Args:
-        faults: Faults between the server and its clients, for tests.
+        faults: The faults to inject between the server and its clients in tests; None for none.
 
     Attributes:
-        node: The server's node.
-        over: Set when the server has to stop: it was removed from the cluster, or has failed.
+        node: The Shoal node that runs gossip and Raft for this server.
+        over: An event that is set when the server must stop, because the server was removed from
+            the cluster or has failed.
     """
 
     node: FrontendNode
@@ -64,7 +65,7 @@ class FrontendServer(ABC):
         await self.node.catch_up()
 
     async def serve_forever(self) -> None:
-        """Wait until the server has to stop.
+        """Wait until the server is removed from the cluster or fails.
 
         Raises:
             NotRunning: The server has failed, and must be closed and started again.
@@ -82,13 +83,13 @@ class FrontendServer(ABC):
         """Start the server's node, listeners and background tasks."""
 
     def _begin(self, work: Coroutine[Any, Any, None]) -> None:
-        """Run a task until the server stops."""
+        """Run `work` as a background task, which is cancelled when the server stops."""
         self._stack.callback(asyncio.create_task(work).cancel)
 
     async def _listen(
         self, make: Callable[[], asyncio.Protocol], bound: socket.socket, tls: ssl.SSLContext | None
     ) -> None:
-        """Serve clients at a socket until the server stops."""
+        """Start accepting clients on the socket `bound`, which is closed when the server stops."""
 
         def connect() -> Any:
             return make() if self._faults is None else FaultyProtocol(make(), self._faults)
@@ -101,7 +102,8 @@ class FrontendServer(ABC):
 def listening(place: str) -> Iterator[None]:
     """Convert an `OSError` in the `with` block to a `CannotStart` whose message names `place`.
 
-    `place` describes the setting that specifies the listen address, and the setting's value.
+    `place` is the name and value of the setting that specifies the listen address, such as
+    `--listen-client-urls http://10.0.0.5:2379`.
 
     Raises:
         CannotStart: The block raised an `OSError`.
@@ -116,7 +118,8 @@ def bind(address: Address, place: str) -> socket.socket:
     """Return a socket that is bound to an address; a wildcard address accepts IPv4 and IPv6.
 
     Raises:
-        CannotStart: The address can't be bound; see `listening`.
+        CannotStart: The address cannot be bound. The error message contains `place`, which names
+            the setting that specifies the address.
     """
     with listening(place):
         family, own = find_own(*address)

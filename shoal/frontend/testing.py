@@ -1,4 +1,4 @@
-"""Real servers that run in a test's process, with fault injection."""
+"""Runs an etcd-compatible or ZooKeeper-compatible server in a test, with fault injection."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Make = Callable[[Path, Address, Faults], FrontendServer]
 
 
 class RunningServer:
-    """A server on the loopback interface.
+    """A handle that stops, restarts and injects faults into a test server on `127.0.0.1`.
 
     Attributes:
         host: The server's host.
@@ -61,7 +61,7 @@ class RunningServer:
         self._loop.call_soon_threadsafe(self._faults.cut)
 
     def slow(self, seconds: float) -> None:
-        """Delay every request and every response by the given time until `heal`."""
+        """Delay every request and every response by `seconds`, until `heal` is called."""
         self._loop.call_soon_threadsafe(self._faults.slow, seconds)
 
     def heal(self) -> None:
@@ -90,7 +90,8 @@ def run_server(make: Make, name: str) -> Iterator[RunningServer]:
     The server is ready on entry, and its data is deleted on exit.
 
     Args:
-        make: Creates the server; see `Make`.
+        make: A function that creates the server, given its data directory, its client address and
+            the `Faults` for its client connections.
         name: The name of the server's thread and temporary directory.
     """
     memory = _MEMORY if _MEMORY.is_dir() else None

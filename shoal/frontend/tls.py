@@ -61,14 +61,14 @@ def restrict_ciphers(context: ssl.SSLContext, suites: Iterable[str]) -> None:
 
 
 class ReloadingContext(ssl.SSLContext):
-    """A server context that is rebuilt when one of its files changes.
+    """A server-side TLS context that is rebuilt when a certificate, key or other TLS file changes.
 
     A new context is used only after it is completely built, so no connection skips certificate
     verification during a reload. A client cannot resume a TLS session from before the reload. If
     the new files are invalid, the previous context stays in use.
 
     Args:
-        build: Returns a context from the current files.
+        build: A function that reads the TLS files and returns a new `ssl.SSLContext`.
         files: The files that `build` reads.
     """
 
