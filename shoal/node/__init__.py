@@ -1,4 +1,4 @@
-"""`Node`: a member that also uses, and may serve, the replicated store.
+"""`Node`: a gossip member that is also a client, and optionally a server, of the replicated store.
 
 | module | purpose |
 |---|---|
@@ -44,7 +44,7 @@ __all__ = [
 
 
 def _load(name: str) -> object:
-    """Load a name on first use, because the command line needs only a few of the modules."""
+    """Import a public name on first access, so that the command line loads only what it needs."""
     if name in __all__:
         return getattr(shoal, name)
     raise AttributeError(f"module 'shoal.node' has no attribute {name!r}")

@@ -1,9 +1,10 @@
-"""Sends the requests of concurrent callers to the servers, and retries until they respond.
+"""Sends store requests to the servers, and retries each request until a response or a timeout.
 
 The client owns a Raft client session. A caller notices a leader change only as a delay. Retries are
 safe, because a command's serial number in the session prevents a second execution, and reads have
 no side effects. If a call is cancelled, its command may still be applied. A later command of this
-client prevents that only if no command from before the cancelled one is still in flight.
+client prevents a late execution of the cancelled command, but only if all commands that preceded
+the cancelled command have already finished.
 
 Source: Raft dissertation 6.3 (sessions).
 """
@@ -48,7 +49,8 @@ if TYPE_CHECKING:
 #: Minimum and maximum delay between two attempts, in seconds.
 PAUSE: Final = (0.01, 0.1)
 
-#: Seconds before a waiting request is first logged, and seconds between such log lines.
+#: A warning is logged when a request has waited for `TOLD_AFTER` seconds, and at most once in
+#: `TOLD_EVERY` seconds.
 TOLD_AFTER, TOLD_EVERY = 3.0, 30.0
 
 _BOOTSTRAPPING: Final = frozenset({Stage.NEW, Stage.PLEDGED})
@@ -67,7 +69,8 @@ class StoreClient:
         name: The node's name, for the servers' logs.
         servers: Returns the known servers by ID.
         local: The ID and the `StoreServer` of the local server, or None.
-        rng: Chooses the first server to contact, and the retry delays.
+        rng: The random number generator that chooses the retry delays, and the server to contact
+            while the leader is unknown.
         timeout: The default request timeout, in seconds.
         entry_size_max: Maximum size of a log entry, in bytes.
         encrypt: Returns the TLS stream for a connection to a server, or None for plaintext.
@@ -76,8 +79,8 @@ class StoreClient:
         timeout: The default request timeout, in seconds.
         clock: The clock for request deadlines.
         repeated: Number of retries so far.
-        why_alone: A function that returns the reason why no other member was found, or "" if the
-            reason is unknown.
+        why_alone: A function that returns the reason why gossip has discovered no other member, or
+            "" if the reason is unknown.
     """
 
     def __init__(
@@ -151,7 +154,8 @@ class StoreClient:
         The write is sent only if a session and a connection to the leader are already open.
 
         Args:
-            request: The request, which has passed `check_size`.
+            request: The encoded write. The caller must already have checked its size with
+                `check_size`.
             on_done: Called with the response if the first attempt succeeds.
             on_retry: Called if the first attempt fails. The argument is a coroutine that retries
                 the write in the same way as `write`.
@@ -216,7 +220,10 @@ class StoreClient:
         self._room.set()
 
     async def register(self, until: float | None = None) -> Session:
-        """Open an additional session, for a caller that assigns serial numbers itself."""
+        """Register a new Raft client session with the servers, and return the session.
+
+        `until` is the deadline, measured on `clock`; None selects the default timeout.
+        """
         request = encode_session_request(Register())
         answer, _ = await self._send(RequestKind.WRITE, request, until or self._until(None))
         if not isinstance(answer, Opened):
@@ -242,8 +249,8 @@ class StoreClient:
     ) -> Answer:
         """Send a command, and return the response.
 
-        If the session has ended, return `Gone` only if the command was certainly not applied. Raise
-        `OutcomeUnknown` if the command may have been applied.
+        If the servers no longer have the Raft client session, return `Gone` only if the command was
+        certainly not applied. Raise `OutcomeUnknown` if the command may have been applied.
         """
         try:
             answer, is_lost = await self._send(RequestKind.WRITE, entry, until)
@@ -322,7 +329,7 @@ class StoreClient:
             raise StoreRefused(text)
 
     async def close(self, why: str = "the node has left") -> None:
-        """Try for up to 0.5 seconds to close the session, and then close all connections."""
+        """Try for up to 0.5 seconds to close the Raft client session; close all connections."""
         session, self._session = self._session, None
         if session is not None and self._leader_tracker.leader and not self._over:
             request = encode_session_request(Close(session.id))
@@ -332,7 +339,7 @@ class StoreClient:
         self.end(why)
 
     def end(self, why: str) -> None:
-        """Fail all requests, with `why` as the error message."""
+        """Close all connections, and fail pending and future requests with the message `why`."""
         self._over = self._over or why
         for future in self._pending_local:
             if not future.done():
@@ -352,7 +359,7 @@ class StoreClient:
             raise NoAnswer("too many commands are in flight", sent=False) from None
 
     async def _open(self, until: float) -> Session:
-        """Return the session, opening it if needed.
+        """Return this client's Raft client session, and register one first if there is none.
 
         If a retry opens a duplicate session, the duplicate expires unused.
         """
@@ -362,7 +369,7 @@ class StoreClient:
             return self._session
 
     async def _send(self, kind: RequestKind, data: bytes, until: float) -> tuple[Answer, bool]:
-        """Send a request, and retry until a server responds.
+        """Send a request, and retry until a server responds; raise `NoAnswer` at the deadline.
 
         Return the response, and whether an earlier attempt may have been executed.
         """
@@ -417,7 +424,11 @@ class StoreClient:
         return f"{server} can't be reached{where}: {reason or 'no answer'}"
 
     def _tell(self, why: str, since: float) -> None:
-        """Log `why` if a request has been waiting for more than `TOLD_AFTER` seconds."""
+        """Log `why` if a request has been waiting for more than `TOLD_AFTER` seconds.
+
+        `since` is the time of the request's first attempt. At most one warning is logged in
+        `TOLD_EVERY` seconds.
+        """
         now = self.clock.time()
         if now - since > TOLD_AFTER and now - self._told_at > TOLD_EVERY:
             self._told_at = now

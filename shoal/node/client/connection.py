@@ -21,13 +21,14 @@ from shoal.node.wire.responses import Answer, Done
 from shoal.node.wire.tls import TlsStream
 
 #: Seconds without any data from a server, while requests are pending, after which the client sends
-#: a `PING`. After twice this time, the client closes the connection.
+#: a `PING`. If the server sends nothing for twice this time, the client closes the connection.
 SILENCE: Final = 0.75
 
 #: Maximum size of a response in bytes, including all its parts.
 ANSWER_MAX: Final = 1 << 30
 
-#: Receives the response to a request, or the error if the connection was lost before the response.
+#: A callback that receives the response to a request, or a `ConnectionError` if the connection was
+#: lost before the response.
 OnResponse: TypeAlias = Callable[[Answer | ConnectionError], None]
 
 
@@ -74,11 +75,11 @@ class ClientConnection(FramedConnection):
         self._refusal = ""
 
     def malformed(self, error: WireError) -> None:
-        """Record the protocol error, to report it to callers."""
+        """Record a protocol error as the reason to report if the connection fails while opening."""
         self._refusal = str(error)
 
     async def open(self) -> None:
-        """Connect. Requests made in the meantime wait for the connection.
+        """Connect to the server. Concurrent calls of `request` wait until the connection is open.
 
         Raises:
             Unsent: The server can't be reached.
@@ -140,7 +141,7 @@ class ClientConnection(FramedConnection):
         return self._count
 
     def cancel(self, number: int) -> None:
-        """Drop a request, and notify the server if the request is still pending."""
+        """Stop waiting for the request `number`; send `CANCEL` if no response has arrived yet."""
         self._parts.pop(number, None)
         if self._pending.pop(number, None) is not None:
             self.write_soon(encode_request(RequestKind.CANCEL, number))
@@ -203,7 +204,11 @@ class ClientConnection(FramedConnection):
                 raise WireError(f"a response is too long: the limit is {ANSWER_MAX} bytes")
 
     def _watch(self) -> None:
-        """Close the connection if the server stays silent while requests are pending."""
+        """Check that the server still responds while requests are pending.
+
+        Send a `PING` after `SILENCE` seconds without data from the server, and close the connection
+        after twice that time.
+        """
         self._watchdog = None
         if not self._pending or self.transport is None:
             return
@@ -233,7 +238,7 @@ class ConnectionPool:
     Args:
         greeting: The encoded handshake frame for each connection.
         encrypt: Returns the TLS stream for a connection to a server, or None for plaintext.
-        clock: See `ClientConnection`.
+        clock: Measures timeouts, excluding time during which the event loop was blocked.
     """
 
     def __init__(
@@ -250,7 +255,10 @@ class ConnectionPool:
     async def send(
         self, server: str, known: ServerInfo | None, kind: RequestKind, data: bytes
     ) -> Answer:
-        """Send a request and return the response. Errors are as for `ClientConnection.request`.
+        """Send a request to a server, connecting first if necessary, and return the response.
+
+        Raise `Unsent` if the request was not sent, and `ConnectionError` if the connection was lost
+        after the request was sent.
 
         Args:
             server: The server's ID.

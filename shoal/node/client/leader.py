@@ -24,7 +24,7 @@ class LeaderTracker:
     Args:
         servers: Returns the known servers by their IDs.
         own: The ID of the local server; "" if there is no local server.
-        rng: Chooses the first server to contact.
+        rng: The random number generator that chooses a server while the leader is unknown.
         clock: The clock for request deadlines.
 
     Attributes:
@@ -47,7 +47,11 @@ class LeaderTracker:
         self._silent: dict[str, float] = {}
 
     def lose(self, server: str, began: float) -> None:
-        """Record that a request to `server`, sent at the time `began`, has failed."""
+        """Forget the known leader, because a request to `server` has failed.
+
+        `began` is the time at which the request was sent. If the failure took more than
+        `SILENT_AFTER` seconds, `server` is avoided for `SILENT_FOR` seconds.
+        """
         self.leader = ""
         now = self._clock.time()
         if now - began > SILENT_AFTER:

@@ -1,7 +1,8 @@
 """A fast path for requests to the local server, without an asyncio task or timer per request.
 
-The leader executes a write itself, and a follower forwards the write on its open connection to the
-leader. Requests that need a new connection, a new session or a retry run as tasks of `StoreClient`.
+If the local server is the leader, a write is submitted directly to that server. Otherwise the write
+is forwarded on an open connection to the leader. Requests that need a new connection, a new session
+or a retry run as tasks of `StoreClient`.
 """
 
 from __future__ import annotations
@@ -23,7 +24,8 @@ from shoal.node.server.server import StoreServer
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Gone, Retry
 
-#: Maximum number of sessions; each allows a limited number of commands in flight.
+#: Maximum number of Raft client sessions that a `LocalClient` opens. Each session allows only a
+#: limited number of commands in flight.
 SESSIONS_MAX: Final = 16
 
 T = TypeVar("T")
@@ -75,8 +77,8 @@ class LocalClient:
     def write(self, request: bytes, decode: Decode[T]) -> Pending[T]:
         """Replicate a request and apply it exactly once.
 
-        The outcome is the same as for `StoreClient.write`. A cancelled request may still be
-        applied.
+        `decode` receives the response, or the error that `StoreClient.write` would raise, and
+        returns the result. A cancelled request may still be applied.
         """
         self._client.check_size(request)
         if not self._is_over and not self._leads:
@@ -126,7 +128,8 @@ class LocalClient:
     ) -> Pending[T]:
         """Start a linearizable read.
 
-        With the kind `STALE`, the local replica serves the read, and may be out of date.
+        If `kind` is `STALE`, the read is not linearizable: the local replica serves the read, and
+        the result may be out of date.
         """
         self._client.check_size(request)
         if self._is_over:
@@ -184,9 +187,10 @@ class LocalClient:
     # --- sessions
 
     def _command(self, request: bytes) -> tuple[Session, int, bytes] | None:
-        """Assign a request to a session; return the session, the serial number and the entry.
+        """Assign a write to a Raft client session that has capacity for another command.
 
-        Return None if no session has capacity for another command.
+        Return the session, the command's serial number and the encoded log entry. Return None if no
+        session has capacity.
         """
         for _ in range(len(self._sessions)):
             session = self._sessions[0]

@@ -1,4 +1,4 @@
-"""A pending request that is cheaper than an asyncio future.
+"""`PendingRequest`: a future-like object for a request, with less overhead than `asyncio.Future`.
 
 The request's done callback runs immediately, not in the next event-loop iteration. Responses to
 clients are therefore sent in one batch, and before any messages to other servers.
@@ -20,7 +20,8 @@ T = TypeVar("T")
 #: The outcome of a request: the encoded response, or an error.
 Outcome: TypeAlias = bytes | ShoalError
 
-#: Converts an outcome to the caller's result, or raises its error.
+#: A function that converts a request's encoded response or error to the caller's result, or raises
+#: an exception.
 Decode: TypeAlias = Callable[[Outcome], T]
 
 
@@ -35,12 +36,12 @@ class PendingRequest(Generic[T]):
     """A pending request; `await` it, or use it as a future.
 
     Args:
-        read: Converts the outcome to the result.
-        until: The deadline.
+        read: Converts the encoded response or the error to the request's result.
+        until: The time at which the request times out, on the client's clock.
         error: Creates the exception that `fail` sets, given the failure reason.
 
     Attributes:
-        until: The deadline.
+        until: The time at which the request times out, on the client's clock.
         on_cancel: Called if the request is cancelled, or fails without a response.
     """
 
@@ -68,7 +69,7 @@ class PendingRequest(Generic[T]):
     # --- completing the request
 
     def settle(self, outcome: Outcome) -> None:
-        """Set the outcome, unless the request is already done."""
+        """Complete the request by decoding `outcome`, unless the request is already done."""
         if not self._is_done:
             try:
                 result = self._read(outcome)
@@ -78,7 +79,7 @@ class PendingRequest(Generic[T]):
                 self.end(result, None)
 
     def fail(self, why: str) -> None:
-        """Fail the request with the reason `why`, and call `on_cancel` to stop its work."""
+        """Fail the request with the reason `why`, and call `on_cancel` to stop any retries."""
         on_cancel = self.on_cancel
         self.settle(self._error(why))
         if on_cancel is not None:
@@ -99,7 +100,10 @@ class PendingRequest(Generic[T]):
     # --- the methods of `asyncio.Future`
 
     def add_done_callback(self, callback: Callable[[Any], object]) -> None:
-        """Set the only done callback. Unlike a future's callback, it is called synchronously."""
+        """Set the callback to call when the request is done, replacing any earlier callback.
+
+        Unlike the callbacks of an `asyncio.Future`, the callback is called synchronously.
+        """
         self._callback = callback
         if self._is_done:
             callback(self)

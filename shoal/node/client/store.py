@@ -1,4 +1,4 @@
-"""`ShoalStore`: the store interface of `shoal.coordination`, on Shoal's own servers."""
+"""`ShoalStore` implements the `Store` interface of `shoal.coordination` with Shoal's servers."""
 
 from __future__ import annotations
 
@@ -32,11 +32,13 @@ from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, decode_status
 from shoal.node.wire.watch_messages import Cursor, decode_watch_response, encode_wait, encode_watch
 
-#: The fraction of a session's TTL for which a lock stays unavailable after the session expires. The
-#: delay gives the former holder's in-flight requests to other systems time to arrive.
+#: The lock delay, as a fraction of a session's TTL. When a session expires, its locks cannot be
+#: acquired until the lock delay has passed. The delay gives the former holder's in-flight requests
+#: to other systems time to arrive.
 LOCK_DELAY: Final = 0.25
 
-#: Maximum length of a recipe name in hidden keys. A longer name is hashed.
+#: Maximum length of the percent-encoded name of a lock, queue or other recipe within an internal
+#: store key. A longer name is replaced by its hash.
 _NAME_MAX: Final = 200
 
 _REPLACED: Final = "the store was replaced by a store with a different history"
@@ -63,7 +65,11 @@ class ShoalStore(Store):
         """
 
     async def send_read(self, request: bytes, kind: RequestKind, wait: float = 0.0) -> bytes:
-        """Send an encoded read, which may wait at the server for `wait` seconds."""
+        """Send an encoded read, and return the response.
+
+        `wait` is the number of seconds for which the server may block the read, and is added to the
+        request timeout.
+        """
         client = self._client()
         return await client.read(request, kind=kind, timeout=wait + client.timeout)
 
@@ -94,7 +100,11 @@ class ShoalStore(Store):
         return decode_result(await self.send_read(request, RequestKind.WAIT, timeout))
 
     def position(self, revision: int) -> Position:
-        """Return the position after a revision, with the current cluster IDs as its origin."""
+        """Return the watch position directly after `revision`.
+
+        The position's `origin` is the set of cluster IDs that the live servers currently advertise,
+        so that a watch can detect that the store was replaced.
+        """
         return Position(revision, self._client().clusters)
 
     async def changes(
@@ -122,7 +132,10 @@ class ShoalStore(Store):
         return events, Position(reached.revision, after.origin or reached.origin)
 
     async def open_session(self, ttl: float, name: str) -> str:
-        """Open a session; its ID begins with `name`, which identifies a lock's holder."""
+        """Open a store session with a TTL of `ttl` seconds, and return the session's ID.
+
+        The ID begins with `name`, so that the ID shows which client holds a lock.
+        """
         life = round(ttl * 1000)
         session = f"{name}-{uuid4().hex}"
         command = SessionOpen(session, ttl=life, lock_delay=round(life * LOCK_DELAY), name=name)
@@ -130,11 +143,14 @@ class ShoalStore(Store):
         return session
 
     async def renew_session(self, session: str) -> bool:
-        """Renew a session; return whether it exists."""
+        """Restart the TTL of a store session; return False if the session no longer exists."""
         return not expect(await self.write(SessionRenew((session,))), RenewOk).missing
 
     def line_prefix(self, kind: str, name: str) -> str:
-        """Return a hidden key prefix, which the application's listings and watches never show."""
+        """Return the prefix of the internal store keys for the recipe `name` of the type `kind`.
+
+        The application's listings and watches never show keys with this prefix.
+        """
         escaped = quote(name, safe="")
         if len(escaped) > _NAME_MAX:
             escaped = f"#{sha256(name.encode()).hexdigest()}"
@@ -156,5 +172,5 @@ class ShoalStore(Store):
         return ClusterStatus(None, (), (), has_quorum)
 
     async def append(self, prefix: str, value: bytes) -> None:
-        """Create a key whose name ends with its creation revision."""
+        """Store `value` under a new key, which is `prefix` followed by the creation revision."""
         expect(await self.write(Create(prefix, value, sequence="revision")), PutOk)

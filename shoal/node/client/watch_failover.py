@@ -14,13 +14,14 @@ from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.wire.responses import Answer, Done, Retry
 from shoal.node.wire.watch_messages import WatchResponse, encode_watch_response
 
-#: Seconds for which unresponsive servers are retried when no responding server has the changes.
+#: Seconds for which the search for a watch's history retries unresponsive servers, if no responding
+#: server has that history.
 SEARCH_TIME: Final = 10.0
 
 #: Seconds between two rounds of queries to the servers.
 PAUSE: Final = 0.1
 
-#: The response to a `WATCH` from a server that no longer has the changes.
+#: The response to a `WATCH` request if the server has already discarded the requested changes.
 NO_HISTORY: Final = Done(encode_watch_response(WatchResponse((), None)))
 
 
@@ -35,10 +36,11 @@ async def find_history(
             respond.
 
     Returns:
-        The first such response. The result is `NO_HISTORY` if every server either lacks the changes
-        or stays unresponsive for `SEARCH_TIME` seconds. Once a server has returned `NO_HISTORY`,
-        only servers of the same cluster are queried. After a recovery, the search therefore does
-        not wait for the servers of the old cluster.
+        The first response that is neither `NO_HISTORY` nor `Retry`. The result is `NO_HISTORY` if
+        every server either lacks the changes or stays unresponsive for `SEARCH_TIME` seconds. Once
+        a server has returned `NO_HISTORY`, only servers of the same cluster are queried. After a
+        recovery from quorum loss, which creates a new cluster ID, the search therefore does not
+        wait for the servers of the old cluster.
     """
     now = asyncio.get_running_loop().time
     silent_until = now() + SEARCH_TIME

@@ -4,9 +4,9 @@ Given the state of Raft and of gossip, the autopilot returns the next change, or
 
 - A live server that is not in the configuration becomes a learner.
 - A learner that has caught up is promoted, if `Replica.may_vote` allows it. If a voter is dead, the
-  learner replaces that voter. The preferred voter to replace is the server ID that the same member
-  had with its previous disk. The promotion waits until every voter has either responded or been
-  declared dead, so that a replacement does not increase the number of voters.
+  learner replaces that voter. If the learner's member was a voter under another server ID before it
+  lost its disk, that old ID is replaced first. The promotion waits until every voter has either
+  responded or been declared dead, so that a replacement does not increase the number of voters.
 - A server whose disk has lost entries, for example because an old copy was restored, is demoted to
   a learner. The server is promoted again once it has the whole log.
 - A server that has left is removed, and so is a dead learner. If a member has lost its disk, its
@@ -25,7 +25,8 @@ This rule also covers a server whose member has been reaped from the member list
 A dead server without a replacement remains a voter, because the server may return and its removal
 would reduce the cluster's fault tolerance. However, a dead voter is removed if the number of voters
 is even and at least four, because the smaller configuration tolerates the same number of failures.
-The number becomes even if a replacement is promoted before the old server is known to be dead.
+The number of voters becomes even if a replacement is promoted before the old server is known to be
+dead.
 
 If a `Roster` is given, the operator decides which servers vote. Only servers that the roster names
 as voters are promoted. A dead voter stays until the roster changes or the same member returns with
@@ -61,7 +62,8 @@ class Autopilot:
     Args:
         cluster: The cluster's ID.
         election_timeout: Raft's election timeout, in seconds.
-        may_vote: See `Replica.may_vote`.
+        may_vote: A function that returns whether a learner may be promoted to a voter; see
+            `Replica.may_vote`.
         roster: The operator's decisions about which servers vote; None if the autopilot decides.
     """
 
@@ -83,7 +85,7 @@ class Autopilot:
     def next_change(
         self, status: Status, servers: Mapping[str, ServerInfo], now: float
     ) -> Change | None:
-        """Return the change to make now, or None.
+        """Return the Raft configuration change that the leader should propose now, or None.
 
         Args:
             status: Raft's status at the leader.
@@ -118,7 +120,10 @@ class Autopilot:
         return self._roster(id_, servers[id_].name if id_ in servers else name_in(id_))
 
     def _ordered_change(self, status: Status, servers: Mapping[str, ServerInfo]) -> Change | None:
-        """Return the next demotion or removal that the roster requires and that is safe now."""
+        """Return the next demotion or removal that the operator's roster requires, or None.
+
+        A voter is demoted or removed only if a majority of the remaining voters is reachable.
+        """
         voters, learners = status.configuration.voters, status.configuration.learners
         # A new leader has not yet detected unresponsive servers, so count only the servers that
         # have acknowledged its entries.
@@ -145,8 +150,8 @@ class Autopilot:
     def _may_join(self, known: ServerInfo) -> bool:
         """Return whether a server may be added to the Raft configuration.
 
-        The server must be alive, must have passed its clone check, and must not belong to another
-        cluster.
+        The server must be alive, must have verified that no other server runs from a copy of its
+        data directory, and must not belong to another cluster.
         """
         server = known.server
         is_ours = server.stage in (Stage.NEW, Stage.PLEDGED) or server.cluster == self._cluster
@@ -177,9 +182,11 @@ class Autopilot:
         learners: set[str],
         dead: set[str],
     ) -> str | None:
-        """Return a server to remove, or None.
+        """Return the ID of a server to remove from the Raft configuration, or None.
 
-        A server is removed if it has left, or if it is dead and not needed as a voter.
+        A server is removed if it has left. A dead server is removed if it is a learner, or if its
+        member is already a voter under a new ID. Without a roster, a dead voter is also removed if
+        the number of voters is even and at least four. The only voter is never removed.
         """
         is_one_too_many = self._roster is None and len(voters) > 2 and len(voters) % 2 == 0
         voting = {servers[id_].name for id_ in voters if id_ in servers}
@@ -209,7 +216,10 @@ class Autopilot:
     def _promotion(
         self, status: Status, servers: Mapping[str, ServerInfo], dead: set[str], now: float
     ) -> Change | None:
-        """Return the change that promotes a learner that has caught up, or None."""
+        """Return a configuration change that promotes a caught-up learner to a voter, or None.
+
+        The same change may also remove one dead voter, which the learner replaces.
+        """
         configuration = status.configuration
         learners = [
             id_
@@ -245,11 +255,12 @@ class Autopilot:
 def _awaits_voter(status: Status, dead: set[str], waited: float) -> bool:
     """Return whether a promotion must wait for an unresponsive voter.
 
-    Such a voter has not responded since the learner was added, and has not been declared dead.
+    The promotion waits if a voter has not responded since the learner was added. The wait ends when
+    any voter is declared dead, or after `SILENT_VOTER_TIMEOUT` seconds.
 
     Args:
         status: Raft's status at the leader.
-        dead: The members that are known to be dead.
+        dead: The IDs of the servers that are considered dead.
         waited: Seconds since the learner was added.
     """
     voters = [peer for peer in status.peers if not peer.is_learner]

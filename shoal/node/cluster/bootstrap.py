@@ -13,8 +13,8 @@ two clusters:
 1. A server's ballot numbers only increase. A server makes no new promise after it has started to
    bootstrap.
 2. A cluster is bootstrapped only if each of its initial voters has promised to bootstrap that
-   cluster. A server may act on one of its earlier promises in only one case: each of its later
-   promises names a server that is already bootstrapping the earlier cluster.
+   cluster. A server may bootstrap the cluster of one of its earlier promises only if each of its
+   later promises names a server that is already bootstrapping that cluster.
 3. For each of a server's earlier promises, a new promise must name a majority of the servers that
    the earlier promise named.
 
@@ -26,11 +26,12 @@ The common servers are a majority of the first cluster (rule 3), so the first cl
 elected a leader.
 
 Two disjoint sets of servers that have not discovered each other can each form a cluster, so
-`expect` must be more than half of the servers that are started.
+`expect`, the number of servers needed to bootstrap, must be more than half of the servers that are
+started.
 
 A server may also be configured to bootstrap with only a majority of `expect` servers, as etcd and
-ZooKeeper do. The three rules do not depend on the size of a set, and any two majorities of `expect`
-servers intersect.
+ZooKeeper do. The three rules hold for any number of servers in a promise, and any two majorities of
+`expect` servers intersect.
 
 Source: Consul's `bootstrap_expect` for the requirements; Paxos Made Simple (2001) for ballots.
 """
@@ -71,8 +72,8 @@ class BootstrapState:
 
     Attributes:
         id: The server's ID.
-        pledges: All of the server's promises, in ballot order.
-        cluster: The cluster that the server permanently belongs to; "" if there is none.
+        pledges: All bootstrap promises that the server has made, in ascending ballot order.
+        cluster: The ID of the cluster to which the server permanently belongs; "" if there is none.
         founds: Whether the server is one of that cluster's initial voters.
     """
 
@@ -94,7 +95,7 @@ class BootstrapState:
         return next(pledge.servers for pledge in self.pledges if pledge.cluster == self.cluster)
 
     def describe(self, port: int, expect: int, *, is_led: bool) -> ServerTag:
-        """Return the tag that the server advertises.
+        """Return the gossip tag that advertises this server's ID, port and bootstrap progress.
 
         Args:
             port: The port that serves the store.
@@ -118,7 +119,7 @@ def next_bootstrap_state(
     *,
     accept_majority: bool = False,
 ) -> BootstrapState | None:
-    """Return the next state that a server must persist, or None if it must wait.
+    """Return the next bootstrap state that a server must persist, or None if nothing changes.
 
     Args:
         memory: The most recently persisted state.
@@ -160,7 +161,12 @@ def is_stuck(memory: BootstrapState, expect: int, servers: Mapping[str, ServerIn
 
 
 def _complete(memory: BootstrapState, servers: Mapping[str, ServerInfo]) -> Promise | None:
-    """Return the promise that all of its named servers have made; None if there is none."""
+    """Return the promise whose cluster this server may bootstrap now; None if there is none.
+
+    The result is the latest promise if all servers that it names have made the same promise. The
+    result is an earlier promise if other servers are already bootstrapping that promise's cluster,
+    and each later promise names one of those servers.
+    """
     last = memory.pledge
     if last is None:
         return None
@@ -186,7 +192,7 @@ def _founders(servers: Mapping[str, ServerInfo]) -> list[ServerInfo]:
 def _next_promise(
     memory: BootstrapState, expect: int, minimum: int, servers: Mapping[str, ServerInfo]
 ) -> Promise | None:
-    """Return the promise to make now, or None."""
+    """Return the new bootstrap promise that this server should make now, or None."""
     present = _present(expect, servers)
     if len(present) < minimum or not _takes_along_majorities(memory, present):
         return None
@@ -207,7 +213,7 @@ def _next_promise(
 
 
 def _present(expect: int, servers: Mapping[str, ServerInfo]) -> tuple[str, ...]:
-    """Return the IDs of the live servers that have no cluster and the same `expect`."""
+    """Return the IDs of the live servers that have no cluster yet and advertise this `expect`."""
     free = (Stage.NEW, Stage.PLEDGED)
     return tuple(
         id_

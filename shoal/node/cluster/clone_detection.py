@@ -1,7 +1,8 @@
 """Detects a clone: another member that runs from a copy of this server's data directory.
 
-A server's ID comes from its log, so a copied directory has the same ID. Both servers would vote and
-acknowledge entries under one ID, which violates Raft's safety. Two rules prevent this:
+A server's ID is stored with its Raft log, so a server that runs from a copied directory has the
+same ID as the original server. Both servers would vote and acknowledge entries under one ID, which
+violates Raft's safety. Two rules prevent this:
 
 1. A server that starts with existing data first checks for clones. The server advertises
    `Stage.LOOKING`, and stays inactive in Raft until its first join attempt has finished.
@@ -24,8 +25,8 @@ from typing import Final
 
 from serfevents import NameConflictDecided, NameConflictSeen
 
-#: Maximum seconds that the initial check waits for the first join attempt, which may be slow if no
-#: seed responds.
+#: Maximum time in seconds that the startup check for clones waits for the first gossip join
+#: attempt, which may be slow if no seed responds.
 DETECTION_TIMEOUT: Final = 1.0
 
 
@@ -33,13 +34,13 @@ class CloneDetector:
     """Tracks other members that use this server's ID.
 
     Args:
-        until: The deadline of the initial check. None skips the check, for a server that has a new
-            disk or no known peers.
+        until: The deadline of the startup check for another member with this server's ID. None
+            skips the check, for a server that has a new disk or no known peers.
 
     Attributes:
         twin: The name of another live, active member with this server's ID; "" if there is none.
-        has_answered: Whether that member has responded to a ping, which proves that one of the two
-            disks is a copy.
+        has_answered: Whether the member `twin` has responded to a ping, which proves that one of
+            the two servers runs from a copy of the other's data directory.
     """
 
     def __init__(self, until: float | None) -> None:
@@ -64,14 +65,14 @@ class CloneDetector:
         self._seen = twin
 
     def name_conflict(self, event: NameConflictSeen | NameConflictDecided) -> None:
-        """Record that a vote on this member's name has started or finished."""
+        """Record the start or end of Serf's vote on which member may keep this member's name."""
         if isinstance(event, NameConflictDecided):
             self._is_voted_on = False
         elif event.voting:
             self._is_voted_on = True
 
     def look(self, now: float, *, is_disputed: bool) -> None:
-        """Check for a clone, and finish the initial check if it is due.
+        """Update `twin`, and end the startup check for clones if its deadline has passed.
 
         Args:
             now: The current time.
@@ -86,7 +87,11 @@ class CloneDetector:
             self._until = None
 
     def answered(self, name: str) -> bool:
-        """Record a member's ping response, and return whether it proves that a disk is a copy."""
+        """Record a ping response from the member `name`.
+
+        Return True if this is the first response from a member with this server's ID. Such a
+        response proves that a data directory was copied.
+        """
         shows = bool(self.twin) and name == self.twin and not self.has_answered
         self.has_answered = self.has_answered or shows
         return shows

@@ -1,4 +1,4 @@
-"""A member and its replicated store, combined into one state machine.
+"""A gossip member and its Raft-replicated store, combined into one sans-I/O state machine.
 
 `NodeMachine` is a `SerfAgent` that also owns a `ReplicatedStore`. It makes the decisions that
 involve both gossip and Raft. `NodeMachine` decides when to bootstrap a cluster, which servers' Raft
@@ -6,7 +6,7 @@ messages to accept, which servers vote, and which address each server has.
 
 A driver or simulator runs a `NodeMachine` through the same sans-I/O interface as a `SerfAgent`, and
 `poll` returns the outputs of both the agent and the store. A caller may pass inputs for the store
-directly to `store`. The next `handle_timeout` call then does any work that those inputs cause.
+directly to `store`. The next `handle_timeout` call does any work that results from those inputs.
 
 Source: Consul's server_serf.go, leader.go and autopilot.
 """
@@ -58,9 +58,11 @@ class ServerOptions:
         expect: Number of servers needed to bootstrap a cluster; 0 to only join an existing cluster.
         config: The configuration of Raft.
         stored: The persisted log.
-        compact_every: Minimum number of entries between two snapshots.
-        replica: Creates the replicated state; a subclass may support additional commands.
-        looks: Whether to check for a clone at startup; see `clone_detection`.
+        compact_every: Minimum number of log entries between two snapshots.
+        replica: A function that creates the `Replica` to which committed entries are applied. A
+            subclass of `Replica` may support additional commands.
+        looks: Whether to check at startup that no other server runs from a copy of this server's
+            data directory; see `clone_detection`.
         takes_tls: Whether the port accepts encrypted connections.
         has_objects: Whether the server runs replicated objects.
         roster: The operator's decisions about which servers vote; None if the autopilot decides.
@@ -96,7 +98,8 @@ def check_tags(tags: Mapping[str, str]) -> dict[str, str]:
 
 #: Seconds between two comparisons of the gossip member list with Raft's configuration.
 RECONCILE_INTERVAL: Final = 0.2
-#: The reconcile interval while the initial configuration is being persisted.
+#: Seconds between two reconciliations while the initial Raft configuration is being persisted. This
+#: value temporarily replaces `RECONCILE_INTERVAL`.
 HURRY_INTERVAL: Final = 0.01
 
 
@@ -111,7 +114,8 @@ class NodeMachine(SerfAgent):
         rng: The only source of randomness.
         now: The current time.
         tags: The application's tags; `shoal` is reserved.
-        keeping: The server options; None for a member without a store.
+        keeping: The settings and persisted state of the store server; None if this member is not a
+            server.
         options: Further arguments of `SerfAgent`.
 
     Attributes:
@@ -193,7 +197,7 @@ class NodeMachine(SerfAgent):
     # --- the sans-I/O interface
 
     def poll(self) -> object | None:
-        """Return the oldest output not yet fetched, or None."""
+        """Remove and return the next output, or None. Gossip outputs precede store outputs."""
         output = super().poll()
         return self.store.poll() if output is None and self.store is not None else output
 
@@ -230,9 +234,9 @@ class NodeMachine(SerfAgent):
     def admit(self, server: str, cluster: str, now: float) -> bool:
         """Return whether to accept Raft messages from a server of the given cluster.
 
-        If this server has no cluster yet, it joins the given cluster, provided that the cluster has
-        had a leader. In that case, this method returns False until the cluster ID has been
-        persisted.
+        If this server has no cluster yet, it joins `cluster`, provided that the gossip tag of
+        `server` shows that `cluster` has had a leader. In that case, this method returns False
+        until the cluster ID has been persisted.
         """
         self._advance(now)
         memory, known = self._memory, self.servers.get(server)
@@ -250,7 +254,8 @@ class NodeMachine(SerfAgent):
     def connected(self, server: str, now: float) -> None:
         """Handle an inbound connection from another server.
 
-        If gossip lists that server as failed or left, try to contact its member again.
+        If gossip lists that server as failed or left, try to contact that server through gossip
+        again.
         """
         known = self.servers.get(server)
         if not self._advance(now) or known is None or known.is_alive:
@@ -267,7 +272,7 @@ class NodeMachine(SerfAgent):
         self.store.receive(message, now)
 
     def persisted(self, seq: int, now: float) -> None:
-        """Record that everything up to `Persist(seq)` is durable."""
+        """Record that the writes of all `Persist` outputs up to the number `seq` are durable."""
         assert self.store is not None, "a member without a store has no disk"
         self.store.persisted(seq, now)
 
@@ -343,7 +348,10 @@ class NodeMachine(SerfAgent):
         super()._from_membership(output)
 
     def _look(self) -> None:
-        """Activate or deactivate this server according to the clone detector."""
+        """Suspend or resume this server's participation in Raft, as the clone detector decides.
+
+        A clone is another member that runs from a copy of this server's data directory.
+        """
         store, lookout, took_part = self.store, self._clone_detector, self.takes_part
         assert store is not None
         lookout.look(self._now, is_disputed=self.membership.is_disputed)
@@ -425,12 +433,16 @@ class NodeMachine(SerfAgent):
 
     @property
     def takes_part(self) -> bool:
-        """Whether this server is active in Raft; false while a clone may be running."""
+        """Whether this server participates in Raft.
+
+        The value is False while another server may be running from a copy of the same data
+        directory.
+        """
         return self._clone_detector.is_clear
 
     @property
     def copy_of(self) -> str:
-        """The name of the member that is a clone of this server; "" if there is none."""
+        """The name of a member that is confirmed to use this server's ID; "" if there is none."""
         return self._clone_detector.twin if self._clone_detector.has_answered else ""
 
     def set_tags(self, tags: Mapping[str, str], now: float) -> None:
@@ -449,9 +461,9 @@ class NodeMachine(SerfAgent):
             self._clone_detector.members_changed(find_clone(members, self._memory.id, self.name))
 
     def _all_tags(self) -> dict[str, str]:
-        """Return the application's tags plus the server tag.
+        """Return the application's gossip tags plus, for a server, the reserved tag `shoal`.
 
-        The server tag must advertise only bootstrap state that has been persisted.
+        The tag `shoal` must advertise only bootstrap state that has been persisted.
         """
         if self._memory is None or self._server_options is None:
             return dict(self._tags)

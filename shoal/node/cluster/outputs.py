@@ -9,11 +9,11 @@ from shoal.node.cluster.bootstrap import BootstrapState
 
 @frozen
 class SaveBootstrapState:
-    """An effect: write `memory` to the disk, then call `bootstrap_state_saved(number)`.
+    """A request to the driver to persist `memory` and then call `bootstrap_state_saved(number)`.
 
     Attributes:
         number: The value to pass to `bootstrap_state_saved` when the write is durable.
-        memory: The new state, which replaces the previous one.
+        memory: The server's cluster ID and bootstrap promises, which replace the persisted ones.
     """
 
     number: int
@@ -35,7 +35,10 @@ class ClusterEntered:
 
 @frozen
 class BootstrapStuck:
-    """An event: bootstrap is blocked because servers from an earlier promise are missing.
+    """An event: the cluster cannot be bootstrapped, because required servers are missing.
+
+    This server earlier promised to bootstrap a cluster with a set of servers, and needs a majority
+    of that set to be alive.
 
     Attributes:
         missing: The IDs of the absent servers. If those servers never return, this server must be
@@ -60,7 +63,9 @@ class ClusterForeign:
 
 @frozen
 class DirectoryCopied:
-    """An event: another member is a clone of this server, so this server is now inactive.
+    """An event: this server has stopped participating in Raft, because it has a clone.
+
+    A clone is another member that uses this server's ID, because a data directory was copied.
 
     Attributes:
         name: The member name of the clone.

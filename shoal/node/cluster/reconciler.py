@@ -28,8 +28,9 @@ class Reconciler:
         roster: The operator's decisions about which servers vote; None if the autopilot decides.
 
     Attributes:
-        hurries: Whether the caller should call `care` again after `HURRY_INTERVAL` instead of the
-            usual interval.
+        hurries: Whether the next call of `care` is due after the short `HURRY_INTERVAL` instead of
+            the usual interval. The value is True while the initial Raft configuration is being
+            persisted.
     """
 
     def __init__(
@@ -47,7 +48,10 @@ class Reconciler:
         self.hurries = False
 
     def care(self, servers: Mapping[str, ServerInfo], now: float) -> Iterator[ClusterForeign]:
-        """Run one reconciliation, and yield newly discovered servers of other clusters."""
+        """Start an election or propose a configuration change, if gossip shows that one is needed.
+
+        Yield a `ClusterForeign` event for each newly discovered server of another cluster.
+        """
         self.hurries = False
         self._knew_leader = self._knew_leader or self._store.raft.leader is not None
         if not self._knew_leader:
@@ -89,7 +93,7 @@ class Reconciler:
                 store.campaign(now)
 
     def _change_membership(self, servers: Mapping[str, ServerInfo], now: float) -> None:
-        """Propose the autopilot's next change; a failed change is proposed again later."""
+        """Propose the autopilot's next configuration change; a later call retries a failure."""
         status = self._store.raft.status()
         changed_at = status.configuration_index
         if changed_at > self._confirmed and self._store.confirm_change(now):
