@@ -38,7 +38,7 @@ _FORWARDING: Final = frozenset({"run_core", "run", "wait_core"})
 
 
 class _Short(reprlib.Repr):
-    """Abbreviates values, and leaves out the fields of a command that have their default."""
+    """A `repr` that abbreviates values, and omits the default-valued fields of store commands."""
 
     def repr_instance(self, x: Any, level: int) -> str:
         if isinstance(x, FunctionType):
@@ -62,12 +62,13 @@ class Call:
     """One call that the program makes to a method of Shoal.
 
     Attributes:
-        name: The method.
+        name: The method's name.
         arguments: The positional arguments.
         options: The keyword arguments that differ from their defaults.
-        source: The program's file and line.
+        source: The location of the call in the program, as " at FILE:LINE"; "" if unknown.
         outcome: The result or the exception; None while the call is in flight.
-        ended: The time at which the call returned or raised.
+        ended: The virtual time at which the call returned or raised; infinity while the call is in
+            flight.
     """
 
     name: str
@@ -79,7 +80,7 @@ class Call:
 
     @property
     def signature(self) -> str:
-        """The call and its source line, without the outcome."""
+        """The call formatted as "name(arguments) at FILE:LINE", without the result or exception."""
         given = [*map(_SHORT.repr, self.arguments)]
         given += [f"{name}={_SHORT.repr(value)}" for name, value in self.options.items()]
         return f"{self.name}({', '.join(given)}){self.source}"
@@ -132,7 +133,11 @@ def _role(code: CodeType) -> str:
 
 
 def _walk() -> tuple[FrameType | None, str]:
-    """Return the outermost public method of Shoal on the stack, and the line that called it."""
+    """Return the frame of the outermost public Shoal method on the stack, and its call site.
+
+    The frame is None if there is no such method. The call site is " at FILE:LINE" in the program
+    under test, or "" if the stack has no frame of the program.
+    """
     frame: FrameType | None = sys._getframe(2)  # noqa: SLF001 - `inspect.stack` reads all sources
     method = None
     while frame is not None and frame.f_code.co_name != "_run_once":
@@ -178,7 +183,7 @@ def current_call(work: Coroutine[Any, Any, Any]) -> Call:
 
 
 def _call_in(frame: FrameType, source: str) -> Call:
-    """Describe the call that a frame executes."""
+    """Return a `Call` with the method name and the arguments of a stack frame."""
     code, values = frame.f_code, frame.f_locals
     names, count = code.co_varnames, code.co_argcount
     end = count + code.co_kwonlyargcount

@@ -21,7 +21,7 @@ class SimulatedDialer(Dialer):
     def limit(self, timeout: float) -> float:
         """Return `timeout`, limited to `PATIENCE` seconds unless the caller is the test itself.
 
-        The limit lets faults last long enough to make a program's requests time out.
+        With a longer timeout, simulated faults would end before a program's request could time out.
         """
         return timeout if self._host.process.is_test else min(timeout, PATIENCE)
 

@@ -1,4 +1,4 @@
-"""A host's own directory, and the data in it that survives a power cut.
+"""A simulated host's working directory, and the data in that directory that survives power loss.
 
 The directory is a real temporary directory, so every library can use it. `Disk` records what
 `fsync` has made durable, and rewrites the directory after a power cut. The rules are those of ext4:
@@ -28,8 +28,8 @@ class _File:
     """A file that the program has opened for writing.
 
     Attributes:
-        link: A hard link outside the host's directory. It follows the file through renames, and
-            prevents the reuse of its inode number.
+        link: A hard link outside the host's directory. The link keeps the file accessible after a
+            rename, and prevents the reuse of the file's inode number.
         path: The last known path.
         durable: The content at the last `fsync`.
         is_truncated: Whether the file was truncated since the last `fsync`.
@@ -72,8 +72,9 @@ class Disk:
     def locate(self, path: str, *, listing: bool = False) -> Path | None:
         """Return `path` as an absolute path if it is on this disk, otherwise None.
 
-        On first use, a file with the same relative path is copied from the test's working
-        directory.
+        When a path is first used, the file with the same relative path in the test's working
+        directory, if any, is copied to this disk. With `listing`, the non-hidden entries of a
+        directory are copied too.
         """
         absolute = os.path.abspath(path)  # noqa: PTH100 - `resolve` would call the patched `lstat`
         if not f"{absolute}{os.sep}".startswith(self._prefix):
@@ -132,7 +133,10 @@ class Disk:
             file.is_truncated |= truncates
 
     def exempt(self, path: Path) -> None:
-        """Treat a file as always durable, because SQLite writes it or it uses `O_SYNC`."""
+        """Treat a file as always durable, so that a power cut never changes the file.
+
+        This is used for SQLite databases and for files that are opened with `O_SYNC`.
+        """
         with outside():
             if (inode := _inode(path)) is not None and inode not in self._exempt:
                 if self._files.pop(inode, None) is None:
@@ -145,7 +149,7 @@ class Disk:
         return self._links / str(inode)
 
     def sync(self, descriptor: int) -> None:
-        """Make a file or a directory durable."""
+        """Simulate `fsync`: make the file or directory that `descriptor` refers to durable."""
         with outside():
             status = os.fstat(descriptor)
             if (file := self._files.get(status.st_ino)) is not None:
@@ -183,7 +187,7 @@ class Disk:
         listing[name], file.entry = file, (listing, name)
 
     def _listing(self, folder: Path) -> dict[str, _File]:
-        """Return the durable entries of a directory."""
+        """Return the files of a directory whose names would survive a power cut, by name."""
         inode = folder.stat().st_ino
         if inode not in self._listings:
             self._listings[inode] = {}
@@ -237,7 +241,7 @@ class Disk:
         self._seen, self._inherited = set(), {self.root}
 
     def close(self) -> None:
-        """Release the descriptors that the disk holds."""
+        """Close the directory file descriptors that this object keeps open."""
         while self._pinned:
             os.close(self._pinned.pop())
 
@@ -248,7 +252,7 @@ class Disk:
 
 
 def _inode(path: Path) -> int | None:
-    """Return the inode number of a regular file."""
+    """Return the inode number of the regular file at `path`, or None if there is no such file."""
     try:
         status = path.lstat()
     except (OSError, ValueError):

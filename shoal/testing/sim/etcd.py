@@ -1,9 +1,9 @@
 """A simulated etcd cluster, behind the transport interface of the real client.
 
 A single `kvstore.dialects.etcd.Etcd` implements the keys, leases, watches and errors. Three
-simulated members determine the cluster's availability. A member needs a quorum, the loss of the
-leader causes an election, and a new leader renews all leases. A write in flight during a failure
-may be applied, lost or delayed.
+simulated etcd members determine the cluster's availability. A member serves requests only if it is
+part of a quorum that has a leader. The loss of the leader causes an election, and a new leader
+renews all leases. A write in flight during a failure may be applied, lost or delayed.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from shoal.testing.sim.trace import Kind
 #: Seconds between two checks for expired leases, as in etcd.
 TICK: Final = 0.5
 
-#: The minimum and maximum seconds of an election.
+#: The minimum and maximum duration of a leader election, in seconds.
 ELECTION: Final = (1.0, 2.0)
 
 _NO_LEADER: Final = "etcdserver: no leader"
@@ -35,10 +35,10 @@ _RESET: Final = "Connection reset by peer"
 
 
 class EtcdCluster(ExternalStore):
-    """Three members of etcd.
+    """A simulated etcd cluster with three members.
 
     Attributes:
-        etcd: The replicated state.
+        etcd: The keys, leases and watches, in a single copy that all three members share.
         leader: The name of the most recently elected leader.
         exchanges: The calls and streams that are open.
     """
@@ -65,7 +65,7 @@ class EtcdCluster(ExternalStore):
         return [name for name in self.names if not any(self.suffers(it, name) for it in effects)]
 
     def has_leader(self, name: str) -> bool:
-        """Return whether a member follows a leader that has a quorum."""
+        """Return whether the etcd member `name` is in a healthy quorum that has a leader."""
         healthy = self._healthy()
         is_elected = self.leader in healthy and self._now >= self._elected
         return name in healthy and len(healthy) > 1 and is_elected
@@ -77,7 +77,7 @@ class EtcdCluster(ExternalStore):
                 exchange.fail(RpcError("UNAVAILABLE", _RESET))
 
     def share_fault(self, kind: str, at: float, host: str, seconds: float) -> None:
-        """Apply a host's fault to the etcd members, as the base class does.
+        """Apply about half of the hosts' faults to an etcd member too; see `ExternalStore`.
 
         A "reset" fault also breaks the host's connections to etcd.
         """
@@ -119,7 +119,7 @@ class EtcdCluster(ExternalStore):
         return pb.ResponseHeader(cluster_id=1, revision=revision, raft_term=self._term)
 
     def execute(self, method: str, data: bytes) -> bytes | RpcError:
-        """Return the response to a call."""
+        """Execute the gRPC method `method`, and return the serialised response or an `RpcError`."""
         before = self.etcd.revision
         try:
             response = self._execute(method, data, round(self._now * 1000))
@@ -185,12 +185,15 @@ class _Exchange:
         self._world.loop.call_soon(self._receive, error, context=self._context)
 
     def close(self) -> None:
-        """Stop receiving. A request in flight may still arrive."""
+        """Stop delivering responses to the client; a request in flight may still reach etcd."""
         self.is_closed = True
         self.cluster.exchanges.pop(self, None)
 
     def flush(self) -> None:
-        """Close the exchange if its client has exited; a subclass also sends pending responses."""
+        """Close this call or stream if the client's process has exited.
+
+        A watch stream overrides this method to send its pending responses as well.
+        """
         if self.process.is_dead or self.process.has_ended:
             self.close()
 
@@ -298,7 +301,10 @@ class _Watches(_Exchange):
 
 
 class SimulatedChannel:
-    """A connection from a host to a member; see `shoal.remote.etcd.transport.Channel`."""
+    """A connection from a simulated host to an etcd member.
+
+    The class implements `shoal.remote.etcd.transport.Channel`.
+    """
 
     def __init__(self, cluster: EtcdCluster, host: Host, server: str) -> None:
         self.cluster = cluster
@@ -306,7 +312,7 @@ class SimulatedChannel:
         self.server = server
 
     async def call(self, path: str, request: bytes, metadata: Metadata, timeout: float) -> bytes:
-        """Call a method."""
+        """Make a unary gRPC call, and return the serialised response or raise `RpcError`."""
         del metadata
         outcome: asyncio.Future[bytes | RpcError] = asyncio.get_running_loop().create_future()
 
@@ -331,7 +337,7 @@ class SimulatedChannel:
     def stream(
         self, path: str, metadata: Metadata, receive: Callable[[bytes | RpcError], None]
     ) -> _Watches:
-        """Open a stream of watches."""
+        """Open an etcd `Watch` stream, which passes each response or error to `receive`."""
         del path, metadata
         return _Watches(self, receive)
 

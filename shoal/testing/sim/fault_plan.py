@@ -17,18 +17,19 @@ from shoal.testing.sim.world import World
 
 Start = Callable[[Host], None]
 
-#: Injects a fault on a host for some seconds, and returns whether it took effect.
+#: A function that injects a fault on a host for a given number of seconds, and returns whether the
+#: fault took effect immediately.
 Inject = Callable[[World, Host, float, Start], bool]
 
-#: The fault-free seconds at the start and at the end of a run. Half of the runs have one fault
-#: during the initial period.
+#: The lengths, in seconds, of the quiet periods at the start and at the end of a run. No fault
+#: occurs in the final period. In half of the runs, a single fault occurs in the initial period.
 CALM: Final = (10.0, 30.0)
 
 #: After a disk loss, no fault starts for this many seconds, so that the host can catch up.
 CATCH_UP: Final = 10.0
 
-#: The possible numbers of calls or sends that a triggered fault skips before it is injected. The
-#: plan chooses one number at random.
+#: Some faults are triggered by a program's call or send. The plan chooses one of these numbers at
+#: random as the number of calls or sends to ignore before such a fault is injected.
 SKIPS: Final = (0, 0, 1, 1, 2, 3)
 
 
@@ -39,8 +40,8 @@ class Fault:
     Attributes:
         at: The start, in seconds after the start of the run.
         kind: The name of the kind, such as "pause" or "power".
-        host: The name of the affected host. Some kinds ignore it.
-        seconds: The duration; for the kind "clock", the offset of the clock.
+        host: The name of the affected host. Some kinds of faults ignore this attribute.
+        seconds: The duration in seconds; for the kind "clock", the offset of the host's clock.
         skip: Applies only to faults that an action of the program triggers. The first `skip` such
             actions are ignored, and the next action triggers the fault.
     """
@@ -56,7 +57,10 @@ class Fault:
         return f"{text} (after skipping {self.skip} such calls)" if self.skip else text
 
     def happen(self, world: World, start: Start) -> None:
-        """Inject the fault, and schedule its end."""
+        """Inject the fault and schedule its end; if its kind has a trigger point, arm the fault.
+
+        An armed fault is injected when a program reaches the trigger point.
+        """
         world.record(FAULT, Kind.NOTE, str(self))
         kind, host = KINDS[self.kind], world.hosts[self.host]
         for store in world.stores.values():
@@ -148,7 +152,7 @@ def _lost_responses(
 ) -> list[Fault]:
     """Return faults that drop the response to a write, so that the write's outcome is unknown.
 
-    The other kinds of faults seldom have that effect.
+    The other kinds of faults seldom leave the outcome of a write unknown.
     """
     faults = []
     for minute in range(int(CALM[0]), int(end), 60):
@@ -256,7 +260,7 @@ def _pause(world: World, host: Host, seconds: float, _: Start) -> bool:
 
 
 def _sleep(world: World, host: Host, seconds: float, start: Start) -> bool:
-    """Suspend a host with its timers, as when a virtual machine is frozen."""
+    """Pause a host and postpone its program's timers, as when a virtual machine is frozen."""
     if host.runs:
         world.loop.delay(host.process.application, seconds)
     return _pause(world, host, seconds, start)
@@ -335,7 +339,7 @@ def _answer(world: World, _: Host, seconds: float, __: Start) -> bool:
 def _response(world: World, _: Host, seconds: float, __: Start) -> bool:
     """Arrange for the next program whose write is applied to be partitioned from the servers.
 
-    The program neither receives the response nor can retry the write.
+    During the partition, the program can neither receive the response nor retry the write.
     """
 
     def lose(client: str) -> None:
@@ -366,7 +370,7 @@ class FaultKind:
     Attributes:
         text: The description in reports; a format string for the duration and `host`.
         inject: Injects the fault.
-        seconds: The minimum and maximum duration.
+        seconds: The minimum and maximum duration of the fault, in seconds.
         point: A trigger point, such as `BEFORE`. If set, the fault is not injected at its start
             time, but when a program next reaches that point.
     """
@@ -430,5 +434,6 @@ KINDS: Final = {
 SECOND: Final = ("power", "late power", "sync power", "twice", "terminate", "reset", "watch", "all")
 FIRST: Final = tuple(kind for kind in KINDS if kind == "all" or kind not in (*SECOND, "response"))
 
-#: The fault kinds that find the most bugs; they are chosen three times as often as other kinds.
+#: The fault kinds that find the most bugs; the plan chooses each of these kinds three times as
+#: often as any other kind in `FIRST`.
 WORST: Final = ("late process", "late pause")

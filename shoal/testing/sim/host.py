@@ -32,17 +32,18 @@ BEFORE: Final = "before a call"
 AFTER: Final = "between a call and its result"
 SYNCING: Final = "during fsync"
 
-#: The minimum and maximum seconds that a sync takes.
+#: The minimum and maximum duration of a disk sync, in seconds.
 SYNC = (0.0005, 0.01)
 
 
 class Directory:
-    """The persistent state of one Shoal server; it outlives processes.
+    """The simulated data directory of one Shoal server, which survives process restarts.
 
     Attributes:
-        disk: The log.
+        disk: The simulated disk that holds the server's Raft log.
         memory: The server's bootstrap state.
-        was_there: Whether an earlier process created the state.
+        was_there: Whether a starting server treats the directory as reused, and therefore checks
+            that no other server runs from a copy of it. The simulator leaves this False.
     """
 
     def __init__(self, id_: str) -> None:
@@ -52,13 +53,14 @@ class Directory:
 
     @property
     def stored(self) -> Stored:
-        """The stored log from which a server starts."""
+        """The persisted Raft state (term, vote, log and snapshot) from which a server starts."""
         return self.disk.stored()
 
     def write(self, what: Any) -> Any:
         """Persist a list of `Persist` effects, or a `BootstrapState`.
 
-        Return the number of the last `Persist`, or None for a bootstrap state.
+        Return the sequence number of the last `Persist` effect, or None if `what` is a
+        `BootstrapState`.
         """
         if isinstance(what, BootstrapState):
             self.memory = what
@@ -107,20 +109,23 @@ class Writer:
 
 
 class Host:
-    """A simulated host, which also acts as the I/O thread for its process's members and nodes.
+    """A simulated host, which runs one process at a time.
+
+    The object also replaces Shoal's background I/O thread for the members and nodes in that
+    process.
 
     Args:
         world: The `World` that the host belongs to.
         name: The host's name.
-        number: Determines the host's address.
+        number: The last byte of the host's IP address, `127.0.1.<number>`.
         rng: The source of randomness for sync durations and for data loss in a crash.
 
     Attributes:
         address: The host's IP address.
         process: The process that is running, or that ran last.
         clock: Seconds by which the host's `time.time()` is ahead of the simulation's time.
-        disk: The program's own files.
-        disk_delay: Additional seconds that each sync takes.
+        disk: The simulated disk for the files that the program itself writes.
+        disk_delay: The extra duration of each disk sync, in seconds.
         directories: The state of Shoal's servers on this host, by their `directory` argument.
         is_off: Whether the host has no power.
         members: The names under which the process's members and nodes are registered in the
@@ -156,13 +161,13 @@ class Host:
 
     @property
     def others(self) -> list[str]:
-        """The addresses of the other hosts, for a program to join."""
+        """The gossip addresses ("IP:7946") of the other program hosts, for use as `join` seeds."""
         hosts = [host for host in self.world.hosts.values() if not host.process.is_test]
         return [f"{host.address}:7946" for host in hosts if host is not self]
 
     @property
     def peers(self) -> list[str]:
-        """The names of the other hosts."""
+        """The names of the other hosts that run the program."""
         return [host.name for host in self.world.programs() if host is not self]
 
     @property
@@ -171,11 +176,11 @@ class Host:
         return self.disk.root
 
     def sync_time(self) -> float:
-        """Return the seconds that the next sync takes."""
+        """Return a random duration for the next disk sync, in seconds."""
         return self.rng.uniform(*SYNC) + self.disk_delay
 
     def begin(self) -> Process:
-        """Create a new process."""
+        """Power the host on, and return a new `Process` that replaces its previous process."""
         self.is_off = False
         self.process = Process(self.name, self.process.life + 1, self.clock)
         self.process.cwd = str(self.directory)
@@ -185,14 +190,17 @@ class Host:
         return self.process
 
     def log_directory(self, path: object) -> Directory:
-        """Return the state of the Shoal server that uses a directory."""
+        """Return the simulated data directory of a Shoal server at `path`; create it if needed."""
         if str(path) not in self.directories:
             self._disks += 1
             self.directories[str(path)] = Directory(f"{self.name}.{self._disks:012x}")
         return self.directories[str(path)]
 
     def release(self) -> None:
-        """Free the process's files, sockets and members; unsynced log entries may be lost."""
+        """Close the files and sockets of the host's process, and stop its cluster members.
+
+        Raft log entries that were not yet synced may be lost.
+        """
         self.process.close()
         self.world.sockets.close_all(self.process, abort=self.is_off)
         for writer in self.writers:
@@ -262,20 +270,26 @@ class Host:
         return result
 
     def is_ambushed(self, point: str) -> bool:
-        """Return whether this host's program can trigger a fault that is pending at `point`."""
+        """Return whether a fault is armed at the trigger `point` and can affect this host.
+
+        No fault affects the test's own process, or a process that is dead.
+        """
         process = self.process
         return point in self.world.ambushes and not (process.is_test or process.is_dead)
 
     def strike(self, point: str, where: str) -> None:
-        """Inject the fault that waits for a program to reach the trigger `point`."""
+        """Inject the fault that is armed at the trigger `point` on this host.
+
+        `where` describes the program's current action for the failure report.
+        """
         self.world.ambushes.pop(point)(self, where)
 
     def strike_soon(self, point: str, where: str) -> None:
-        """Inject the fault that is pending at `point`, after the current callback returns."""
+        """Inject the fault that is armed at the trigger `point`, after this callback returns."""
         self.world.later(0.0, self.world.ambushes.pop(point), self, where)
 
     def wait(self, work: Coroutine[Any, Any, _T], *, until: float | None = None) -> _T:
-        """Run a coroutine on Shoal's I/O thread, and block the program's thread until it ends."""
+        """Run a coroutine on Shoal's I/O thread, and block the caller until the coroutine ends."""
         thread = current_thread()
         if thread is None:
             work.close()

@@ -36,11 +36,12 @@ __tracebackhide__ = True  # pytest shows the program's frames, not the simulator
 
 _T = TypeVar("_T")
 
-#: Virtual seconds that tasks get to finish after the test.
+#: The maximum virtual time, in seconds, for cancelled tasks to finish after the test has ended.
 SHUTDOWN_TIMEOUT = 100.0
 
-#: After `TURNS` iterations at one instant, each further iteration takes `TURN` seconds. Otherwise
-#: time would never pass for a program that polls with `asyncio.sleep(0)`.
+#: After `TURNS` event-loop iterations without any advance of virtual time, each further iteration
+#: takes `TURN` seconds. Otherwise time would never pass for a program that polls with
+#: `asyncio.sleep(0)`.
 TURNS, TURN = 1000, 0.01
 
 
@@ -71,7 +72,7 @@ class _NoSelector:
 
 
 class _Interest:
-    """A callback of `add_reader` or `add_writer`; it is called as long as the socket is ready."""
+    """An `add_reader` or `add_writer` callback, which runs repeatedly while its socket is ready."""
 
     def __init__(self, loop: Loop, endpoint: Endpoint, event: int, handle: Any) -> None:
         self._loop, self._endpoint, self._event, self._handle = loop, endpoint, event, handle
@@ -83,7 +84,7 @@ class _Interest:
             self._loop.call_soon(self._dispatch, context=self._handle._context)  # noqa: SLF001
 
     def cancel(self) -> None:
-        """Mark the handle as cancelled; asyncio's `sock_*` methods check that."""
+        """Mark the handle as cancelled; asyncio's `sock_*` methods check this flag."""
         self._handle.cancel()
 
     def _dispatch(self) -> None:
@@ -130,7 +131,11 @@ class Loop(BaseSelectorEventLoop):
         self.set_exception_handler(self._handle_exception)
 
     def time(self) -> float:
-        """Return the virtual time, including the time that the caller has spent blocking."""
+        """Return the virtual time in seconds, as the calling code sees it.
+
+        If the caller has blocked the event loop, for example with `time.sleep`, the result is the
+        end of that blocking call, which is ahead of the network's time.
+        """
         here = HERE.get()
         now: float = self._network.now
         return now if here is None or here.busy_until <= now else here.busy_until
@@ -152,7 +157,10 @@ class Loop(BaseSelectorEventLoop):
         return context
 
     def running_part(self) -> Part | None:
-        """Return the `Part` that owns the running callback; None on any other thread."""
+        """Return the `Part` (application or I/O thread) that owns the running callback.
+
+        Return None if the caller is not on the event loop's own thread.
+        """
         return self._context.get(HERE) if get_ident() == self._thread else None
 
     def switch(self, process: Process | None) -> Process | None:
@@ -189,7 +197,7 @@ class Loop(BaseSelectorEventLoop):
     def create_task(  # type: ignore[override]
         self, coro: Coroutine[Any, Any, _T], *, context: Context | None = None, **options: Any
     ) -> asyncio.Task[_T]:
-        """Create a task; if the program creates the task, register it with the process."""
+        """Create a task; a task that the program creates is also registered with its process."""
         is_shared = context is not None
         context = self.adopt(context)
         part = context.get(HERE)
@@ -244,7 +252,10 @@ class Loop(BaseSelectorEventLoop):
             self._failure = self._failure or error
 
     def keep(self) -> None:
-        """Keep a killed process's tasks alive, so that their `finally` blocks never run."""
+        """Hold references to all current tasks, to prevent their garbage collection.
+
+        Garbage collection would run the `finally` blocks of a killed process's tasks.
+        """
         self._ghosts |= all_tasks(self)
 
     def end(self) -> None:
@@ -278,8 +289,9 @@ class Loop(BaseSelectorEventLoop):
     def _handle_exception(self, _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """Fail the test if a callback or a protocol raises an unexpected error.
 
-        An error that a fault can cause in the program is ignored, and a program's own exception
-        handler takes precedence. The supervisor handles the errors of tasks.
+        An error in the program that a fault can cause, such as an `OSError`, is ignored. If the
+        program has set its own exception handler, that handler receives the error instead.
+        Exceptions in tasks are left to the `Supervisor`.
         """
         error, handle = context.get("exception"), context.get("handle")
         if not isinstance(error, BaseException) or "future" in context:
@@ -336,7 +348,7 @@ class Loop(BaseSelectorEventLoop):
                 return
 
     def _mix(self, batch: list[asyncio.Handle]) -> None:
-        """Shuffle the task steps in `batch`.
+        """Shuffle, in place, the callbacks in `batch` that resume a task.
 
         Other callbacks keep their order, as asyncio guarantees.
         """
@@ -444,12 +456,12 @@ class Loop(BaseSelectorEventLoop):
     # --- signals
 
     def add_signal_handler(self, sig: int, callback: Callable[..., object], *args: Any) -> None:  # type: ignore[override]
-        """Set the running process's handler for a signal."""
+        """Set the handler for the signal `sig` in the running simulated process."""
         if (process := program()) is not None:
             process.loop_signal_handlers[sig] = partial(self.adopt(None).run, callback, *args)
 
     def remove_signal_handler(self, sig: int) -> bool:
-        """Remove the running process's handler for a signal; return whether it had one."""
+        """Remove the running process's handler for a signal; return whether a handler was set."""
         process = program()
         return process is not None and process.loop_signal_handlers.pop(sig, None) is not None
 

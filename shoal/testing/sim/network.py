@@ -1,4 +1,4 @@
-"""The simulated network: gossip by datagrams and streams, and connections to the store.
+"""The simulated network, which carries gossip, Raft messages and requests to the store.
 
 `memberlist.testing` runs the state machines and implements the link faults.
 """
@@ -23,9 +23,10 @@ class Network(Cluster):
 
     Args:
         seed: The seed for delays and losses.
-        on_output: Called with each output of a member that is not gossip.
-        on_message: Called with a server's name and a tuple of the sender's ID, the sender's
-            cluster and a Raft message.
+        on_output: Called with a member's name and each output of its state machine, except the
+            outputs that send gossip traffic.
+        on_message: Called when a Raft message arrives, with the receiving server's name and a tuple
+            of the sender's server ID, the sender's cluster ID and the message.
     """
 
     def __init__(
@@ -44,7 +45,7 @@ class Network(Cluster):
         )
         self._maker: Callable[[Address, float], Any]
         self._on_message = on_message
-        #: The hosts that connect to servers without being members.
+        #: The names of the hosts that connect to store servers without joining the cluster.
         self.clients: set[str] = set()
         self._usual_latency = self.latency
 
@@ -71,11 +72,11 @@ class Network(Cluster):
         self.conditions(loss=0.2, reordering=0.3, duplication=0.1, latency=(0.005, 0.05))
 
     def recover(self) -> None:
-        """Undo `degrade`."""
+        """Stop the packet loss, extra delay, reordering and duplication that `degrade` started."""
         self.conditions(loss=0.0, reordering=0.0, duplication=0.0, latency=self._usual_latency)
 
     def duplicates(self) -> bool:
-        """Return whether a datagram that is sent now arrives twice."""
+        """Decide at random whether a datagram that is sent now is delivered twice."""
         return self._duplication > 0.0 and self.rng.random() < self._duplication
 
     def listen(self, name: str, at: Address, make: Callable[[Address, float], Any]) -> Any:
@@ -103,7 +104,7 @@ class Network(Cluster):
     # --- connections between the stores
 
     def send_raft(self, source: str, output: SendMessage) -> None:
-        """Send a Raft message to its server."""
+        """Send a Raft message from `source` to the server `output.to`; the message may be lost."""
         machine = self.machines[source]
         known = machine.servers.get(output.to)
         to = None if known is None else self.owner(known.name)
@@ -120,7 +121,10 @@ class Network(Cluster):
             )
 
     def owner(self, member: str) -> str | None:
-        """Return the simulation's name for `member`, or None if the member is not running."""
+        """Return the name under which the cluster member `member` is registered in this network.
+
+        Return None if the member is not running.
+        """
         name = self._labels.get(member)
         return name if name in self.machines else None
 

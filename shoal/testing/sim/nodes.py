@@ -1,4 +1,4 @@
-"""The production members and nodes, on the simulated network and disks.
+"""Subclasses that run Shoal's real member and node code on the simulated network and disks.
 
 These classes replace only the sockets, files and threads. All other behaviour comes from the code
 of `shoal.member` and `shoal.node`.
@@ -46,8 +46,8 @@ _T = TypeVar("_T")
 #: those heartbeats would take most of the run time.
 HEARTBEATS = 3
 
-#: Seconds between two runs of the reconciler. The interval is longer than in production, to save
-#: run time.
+#: Seconds between two runs of the reconciler, which updates the Raft configuration to match the
+#: gossip membership. The interval is longer than in production, to save run time.
 CARE_INTERVAL = 1.0
 
 
@@ -72,7 +72,7 @@ class SimulatedDriver(Driver[Any]):
         return result
 
     def pump(self) -> None:
-        """Handle all outputs and set the timer."""
+        """Handle the state machine's pending outputs, and schedule its next timeout."""
         if self._name in self._network.machines:
             self._network.pump(self._name)
 
@@ -133,7 +133,7 @@ class Simulated(MemberCore):
             raise CannotStart(f"cannot listen on {self._bind}: {error.strerror}") from error
 
     async def _resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
-        """Find the addresses of hosts by their names."""
+        """Resolve the seed addresses; the name of a simulated host resolves to its IP address."""
         hosts = current().world.hosts.values()
         names = {
             name: host.address for host in hosts for name in (host.name, f"127.0.0.{host.number}")
@@ -143,7 +143,7 @@ class Simulated(MemberCore):
 
 
 class SimulatedMember(Simulated):
-    """A member without a store."""
+    """A simulated cluster member that only gossips, and has no key-value store."""
 
 
 class _Memory:
@@ -186,14 +186,14 @@ class SimulatedLogWriter(LogWriter):
 
 
 class SimulatedService(StoreServer):
-    """A server's store; messages and requests come over the simulated network."""
+    """A store server that receives Raft messages and requests over the simulated network."""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._network = current().world.network
 
     def hear(self, server: str, cluster: str, message: Message) -> None:
-        """Receive a message of another server, and handle the outputs."""
+        """Pass a Raft message from another server to the store, and handle the store's outputs."""
         now = self._network.now
         if self._machine.admit(server, cluster, now):
             self._store.receive(message, now)
@@ -206,7 +206,7 @@ class SimulatedService(StoreServer):
         """Do nothing: requests arrive through `submit`."""
 
     def take(self, output: object) -> None:
-        """Handle one output."""
+        """Handle one output of the store; Raft messages are sent over the simulated network."""
         if type(output) is SendMessage:
             self._network.send_raft(self._machine.name, output)
         elif type(output) is not EntriesCommitted:  # the store has applied them
@@ -221,7 +221,7 @@ class SimulatedService(StoreServer):
 
 
 class SimulatedObjects(ObjectService):
-    """Runs replicated objects without threads, and fails the test if their copies diverge."""
+    """Runs replicated objects without threads, and fails the test if the replicas diverge."""
 
     check_interval = 0.0
 
@@ -230,13 +230,13 @@ class SimulatedObjects(ObjectService):
 
     @staticmethod
     def _run_in_process(run: Callable[[list[Task]], None], tasks: list[Task]) -> None:
-        """Run the application's class with the modules and the directory of its own process."""
+        """Call `run(tasks)` with the modules and working directory of the host's process."""
         host = current()
         host.world.loop.switch(host.process)
         run(tasks)
 
     def on_defect(self, message: str) -> None:
-        """Fail the test."""
+        """Fail the test with an `AssertionError` that contains `message`."""
         current().world.loop.fail(AssertionError(message))
 
 
@@ -252,12 +252,13 @@ def _create(host: Host, directory: Path) -> None:
 
 
 class SimulatedNode(NodeCore, Simulated):
-    """A node, with its store on a simulated disk if it has a directory."""
+    """A simulated node; if the node is a server, its Raft log is on a simulated disk."""
 
     service = SimulatedService
     log_writer = SimulatedLogWriter
     object_service = SimulatedObjects
-    #: Compact more often than in production, so that a restarted server has little log to replay.
+    #: The Raft log is compacted more often than in production, so that a restarted server has
+    #: little log to replay.
     compact_every = 100
 
     @property

@@ -24,16 +24,18 @@ class Process:
         host: The name of the host.
         life: How many processes the host has started, including this one.
         clock: Seconds by which `time.time()` on this host is ahead of the simulation's time.
-        is_dead: Whether the process was killed or has failed, so that its code no longer runs.
-        has_ended: Whether the program has returned, so that its code no longer runs.
+        is_dead: Whether the process was killed or has failed. A dead process runs no code.
+        has_ended: Whether the program has exited successfully. The process then runs no code.
         is_paused: Whether the process is suspended.
-        blocked_until: The time at which the last `block` fault ends.
-        is_test: Whether this is the test itself, which no fault affects.
+        blocked_until: The virtual time at which the last "block" fault, which blocks the program's
+            event loop, ends.
+        is_test: Whether the process runs the test itself or a simulated external store, rather than
+            the program. The fault plan does not target such a process.
         is_terminating: Whether the process has received SIGTERM.
         cwd: The working directory.
         exits: The functions registered with `atexit`.
         threads: The threads that the program has started.
-        main_thread: The simulated thread that runs a blocking program.
+        main_thread: The simulated thread that runs a synchronous program; None for an async one.
         main_task: The task that runs the program.
         tasks: The unfinished tasks that were created outside `asyncio.run`.
         failed_tasks: The tasks that raised an exception, each with the time of the failure.
@@ -45,7 +47,7 @@ class Process:
         signal_waiters: One future for each thread in `signal.pause`.
         stops: One future for each thread in `loop.run_forever`.
         modules: The process's copies of the program's modules.
-        names: The globals of the test's module that have a different value in this process.
+        names: This process's own values for global variables of the test's module, by name.
         watches_lost_until: The end time of a "watch" fault. The process's watch requests stall
             until that time, and then fail as if the history had been compacted.
         leave: A function that takes an exit code and ends the process immediately.
@@ -92,7 +94,7 @@ class Process:
             function(*args, **options)
 
     def interrupt(self, error: BaseException) -> None:
-        """Raise an exception in the main thread, as a signal handler does."""
+        """Raise `error` in the program's main thread, as if a signal handler had raised it."""
         if self.main_task is not None and self.interruption is None:
             self.interruption = error
             self.main_task.cancel()
@@ -103,8 +105,8 @@ class Part:
 
     Attributes:
         process: The process.
-        busy_until: The time until which a blocking call occupies the event loop.
-        waiting: Callbacks that are due but cannot run yet.
+        busy_until: The virtual time until which a blocking call occupies this part's event loop.
+        waiting: Callbacks that are due, but are deferred because this part is paused or blocked.
         looked_at: The virtual time at which this part last read the clock.
         looks: The number of times that this part has read the clock at the time `looked_at`.
         mailbox: Receives results from other threads.
@@ -126,13 +128,13 @@ SCOPE: ContextVar[Tasks | None] = ContextVar("scope", default=None)
 
 
 def program() -> Process | None:
-    """Return the process of the running code; None in the test and outside a simulation."""
+    """Return the running code's simulated process; None in the test or outside a simulation."""
     here = HERE.get()
     return None if here is None or here.process.is_test else here.process
 
 
 def detached() -> Context:
-    """Return a context that belongs to no process."""
+    """Return a `contextvars.Context` that belongs to no simulated process."""
     context = Context()
     context.run(HERE.set, None)
     return context

@@ -29,10 +29,10 @@ _ARGV: Final = re.compile(r"^(\w+_)?arg(s|v|uments):|\b(list|List|Sequence|Itera
 
 @frozen
 class Program:
-    """The arguments of `Cluster.run`.
+    """The program under test, as specified by the arguments of `Cluster.run`.
 
     Attributes:
-        main: The program's function.
+        main: The program's entry point.
         modules: Provides each process's copies of the program's modules.
         arguments: Returns the arguments for a host; None to derive them from `main`'s parameters.
         environment: Returns the additional environment variables for a host.
@@ -45,7 +45,7 @@ class Program:
 
     @property
     def function(self) -> Callable[..., Any]:
-        """The function itself, without the arguments that `functools.partial` has bound."""
+        """The program's entry point, unwrapped from any `functools.partial`."""
         main = self.main
         while isinstance(main, partial):
             main = main.func
@@ -53,11 +53,11 @@ class Program:
 
     @property
     def is_async(self) -> bool:
-        """Whether the function is a coroutine function."""
+        """Whether the program's entry point is a coroutine function."""
         return iscoroutinefunction(self.main)
 
     def call(self, host: Host) -> Any:
-        """Import and call the function as a new process on a host would."""
+        """Set the environment and `sys.argv` for `host`, then import and call the entry point."""
         if self.environment is not None:
             for name, value in self.environment(host).items():
                 os.environ[name] = str(value)
@@ -67,7 +67,7 @@ class Program:
         return call(main, [self.modules.copied(value) for value in given])
 
     def usage_error(self, given: Sequence[str]) -> ValueError:
-        """Return the error for a program that has rejected its command line."""
+        """Return the `ValueError` that reports that the program rejected the arguments `given`."""
         advice = (
             ': pass `arguments=lambda host: [host.name, "--bind", '
             'host.address, "--join", *host.others]`, or whichever command line it takes'
@@ -77,7 +77,7 @@ class Program:
 
 
 def fresh(main: Callable[..., Any], modules: Modules) -> Callable[..., Any]:
-    """Return a program's function from fresh copies of its modules, as in a new process.
+    """Import fresh copies of the program's modules, and return `main` as defined in those copies.
 
     Three kinds of callables are returned unchanged: functions of the test's module, functions that
     no module exposes by name, and bound methods.
@@ -123,7 +123,8 @@ def arguments(main: Callable[..., Any], host: Host) -> tuple[Any, ...]:
     """Return the arguments for `main` on `host`, choosing each value by the parameter's name.
 
     Raises:
-        TypeError: A parameter has a name that the simulator does not know.
+        TypeError: The simulator has no value for a required parameter, because the parameter's name
+            is not a recognised one such as `name`, `address` or `join`.
     """
     found: list[Any] = []
     for parameter in signature(main).parameters.values():

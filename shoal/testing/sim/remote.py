@@ -1,7 +1,8 @@
-"""The stores that `shoal.connect` reaches in a simulation.
+"""The simulated Shoal and etcd clusters to which `shoal.connect` connects in a simulation.
 
-A store has three servers outside the program's hosts, and starts at the first connection. About
-half of the faults that crash, pause or partition a host also affect one of these servers.
+Each cluster has three servers, which run on separate hosts from the program. A cluster starts when
+a program first connects to it. About half of the faults that crash, pause or partition a host also
+affect one of these servers.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ _NOTES: Final = {"kill": "is killed", "pause": "is paused", "partition": "is par
 
 
 class ExternalStore(ABC):
-    """Three simulated servers.
+    """The base class of a simulated three-server store cluster outside the program's hosts.
 
     Attributes:
         names: The names of the servers in the network and in reports.
@@ -48,7 +49,7 @@ class ExternalStore(ABC):
             world.network.add_host(name)
 
     def server_at(self, address: Address) -> str:
-        """Return the server for an address; each new address gets the next server in turn."""
+        """Return the name of the server at `address`; new addresses are assigned round-robin."""
         return self._addresses.setdefault(address, self.names[len(self._addresses) % SERVERS])
 
     def share_fault(self, kind: str, at: float, host: str, seconds: float) -> None:
@@ -76,7 +77,7 @@ class ExternalStore(ABC):
     def _strike(self, effect: str, name: str, seconds: float) -> None: ...
 
     def keys(self) -> list[str] | None:
-        """Return the store's keys, or None if `World.keys` must read them from a member."""
+        """Return the store's keys; None if `World.keys` must read them from a Shoal server."""
         return None
 
 
@@ -128,10 +129,10 @@ class ShoalCluster(ExternalStore):
 
 
 class SimulatedServers(ShoalServers):
-    """The client for `shoal://`, on the simulated network.
+    """The client for `shoal://` URLs, on the simulated network.
 
     The address of a program's host reaches the member on that host. Any other address reaches a
-    `ShoalCluster`.
+    separate simulated cluster of three servers (`ShoalCluster`).
     """
 
     def __init__(self, name: str, url: Any, timeout: float, key: bytes | None, tls: Any) -> None:

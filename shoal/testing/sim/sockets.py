@@ -28,13 +28,15 @@ WRITE: Final = 4
 ANY: Final = "0.0.0.0"  # noqa: S104 - no real socket is bound
 LOOPBACK: Final = "127.0.0.1"
 
-#: Simulated descriptors start here, so that a real system call on one fails with `EBADF`.
+#: The first simulated file descriptor. The number is so high that a real system call on a simulated
+#: descriptor fails with `EBADF`.
 FIRST_DESCRIPTOR: Final = 1 << 24
 
-#: Bytes that a connection accepts before the peer must read.
+#: The TCP window: the maximum number of bytes that have been sent and that the peer has not read.
 WINDOW: Final = 1 << 18
 
-#: The maximum size of a datagram, and the number of datagrams that a socket buffers.
+#: The maximum size of a datagram in bytes, and the maximum number of datagrams that a socket
+#: buffers.
 DATAGRAM_SIZE_MAX: Final = 65507
 DATAGRAMS_MAX: Final = 256
 
@@ -78,7 +80,7 @@ class Sockets:
         self._explained: set[tuple[str, int]] = set()
 
     def find(self, file: Any) -> Endpoint | None:
-        """Return the open socket for a descriptor or an object with `fileno`."""
+        """Return the open socket for a file descriptor or an object with `fileno`, or None."""
         return self.open.get(file if isinstance(file, int) else file.fileno())
 
     def was_closed(self, descriptor: int) -> bool:
@@ -130,7 +132,7 @@ class Sockets:
         return None
 
     def latency(self, source: Any, to: Any) -> float | None:
-        """Return the seconds that a packet sent now takes, or None if it is lost."""
+        """Return the delay in seconds of a packet from host `source` to host `to`; None if lost."""
         if source.is_off or to.is_off:
             return None
         if source is to:
@@ -144,12 +146,12 @@ class Sockets:
         self.network.at(time, _call, "", function)
 
     def close_all(self, process: Process, *, abort: bool) -> None:
-        """Close the sockets of a process; with `abort`, discard the data that it has not sent."""
+        """Close the sockets of a process; with `abort`, reset them and discard unsent data."""
         for endpoint in [each for each in self.open.values() if each.process is process]:
             endpoint.close(abort=abort)
 
     def reset_all(self, host: Any) -> bool:
-        """Reset a host's connections to other hosts; return whether there were any."""
+        """Reset a host's connections to other hosts; return whether the host had any."""
         found = [
             each
             for each in self.open.values()
@@ -191,11 +193,11 @@ class Endpoint:
 
     @property
     def events(self) -> int:
-        """The operations that would not block: `READ`, `WRITE`, both or neither."""
+        """A bit mask of the operations that would not block: `READ`, `WRITE`, both or neither."""
         raise NotImplementedError
 
     def notify(self) -> None:
-        """Call the watchers."""
+        """Call the `watchers` callbacks, because the socket's readiness may have changed."""
         for watcher in list(self.watchers.values()):
             watcher()
 
@@ -216,7 +218,7 @@ class Endpoint:
         self.local = ip, port
 
     def _source(self, to: str) -> Address:
-        """Return the source address of packets to an IP address, and bind a port if necessary."""
+        """Return the source address for packets to the IP address `to`; bind a port if needed."""
         if not self.local[1]:
             self.bind((ANY, 0))
         if self.local[0] not in (ANY, LOOPBACK):
@@ -244,11 +246,11 @@ class Datagrams(Endpoint):
 
     @property
     def events(self) -> int:
-        """The operations that would not block."""
+        """A bit mask of the operations that would not block: `READ`, `WRITE`, both or neither."""
         return READ | WRITE if self._inbox or self.is_closed else WRITE
 
     def connect(self, address: Address) -> None:
-        """Set the default destination, and accept datagrams from there only."""
+        """Set the default destination, and accept datagrams only from that address."""
         self.local = self._source(address[0])
         self.remote = address
 
@@ -309,7 +311,7 @@ class Stream(Endpoint):
 
     @property
     def events(self) -> int:
-        """The operations that would not block."""
+        """A bit mask of the operations that would not block: `READ`, `WRITE`, both or neither."""
         if self._is_reset or self.is_closed:
             return READ | WRITE
         readable = READ if self._inbox or self._is_at_eof or self._backlog else 0
@@ -344,7 +346,7 @@ class Stream(Endpoint):
             one._peer, one._target, one.remote = two, two.host, two.local  # noqa: SLF001
 
     def send(self, data: bytes, _: Address | None = None) -> int:
-        """Queue as much of the data as the window allows, and return the number of bytes."""
+        """Queue as much of the data as the window allows, and return the number of bytes queued."""
         self._raise_pending()
         if self._is_reset or self._has_sent_fin or self.remote is None:
             raise os_error(errno.EPIPE)
@@ -378,7 +380,7 @@ class Stream(Endpoint):
         return data, None
 
     def shutdown(self, *, reading: bool, writing: bool) -> None:
-        """Close one or both directions."""
+        """Shut down the reading side, the writing side or both sides of the connection."""
         if reading:
             self._is_at_eof = True
             self.notify()
@@ -394,7 +396,7 @@ class Stream(Endpoint):
                 self._queue(Control.RST)
 
     def close(self, *, abort: bool = False) -> None:
-        """Close the socket. As on Linux, unread data causes a reset."""
+        """Close the socket; as on Linux, the connection is reset if received data is unread."""
         super().close()
         while self._backlog:
             self._backlog.popleft().close(abort=True)

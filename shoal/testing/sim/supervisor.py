@@ -31,11 +31,11 @@ RESTART: Final = 1.0
 #: The exit code with which `argparse` rejects a command line.
 USAGE_ERROR: Final = 2
 
-#: The number of consecutive failed starts, without any fault, that constitutes a crash loop.
+#: A program is in a crash loop if it fails this many times in a row while no fault is active.
 CRASH_LOOP: Final = 3
 
-#: Seconds that a program has to retrieve a task's exception. When a process is killed or the test
-#: ends, only exceptions that have gone unretrieved for the respective time are reported.
+#: The minimum age, in seconds, at which a task's unretrieved exception is reported. The first value
+#: applies when a process is killed, and the second when the test ends.
 RETRIEVAL_BEFORE_KILL: Final = 5.0
 RETRIEVAL_BEFORE_END: Final = 1.0
 
@@ -52,10 +52,10 @@ class _Crash:
 
 
 class Supervisor:
-    """Runs a program on the hosts of a world.
+    """Runs a program on the simulated hosts, and restarts a process that exits with an error.
 
     Args:
-        world: The hosts.
+        world: The simulation that contains the hosts.
         fail: Called with an error of the program that must fail the test.
 
     Attributes:
@@ -70,7 +70,7 @@ class Supervisor:
         self.program: Program
 
     def start(self, host: Host) -> None:
-        """Start the program on a host, unless it is running there."""
+        """Start the program on a host, unless the host already has a running process."""
         if host.runs:
             return
         world = self._world
@@ -124,7 +124,11 @@ class Supervisor:
             self._crashes.setdefault(host.name, []).append(crash)
 
     def _end(self, host: Host, why: str) -> Event:
-        """End a process, and schedule a restart if it failed."""
+        """End the host's process, and return the trace event that records the exit.
+
+        `why` describes the failure, or is "" for a successful exit. A failed process is restarted
+        after `RESTART` seconds.
+        """
         event = self._world.record(host.name, Kind.ERROR if why else Kind.EXIT, why)
         if why:
             self._world.later(RESTART, self.start, host)
@@ -132,7 +136,7 @@ class Supervisor:
         return event
 
     async def _outcome(self, host: Host) -> BaseException | None:
-        """Run the program, and return the error that it ends with, if any."""
+        """Run the program, and return the exception that ended it, or None if it succeeded."""
         process = host.process
         try:
             await self._run(host)
@@ -153,7 +157,7 @@ class Supervisor:
         return None if isinstance(error, SystemExit) and not error.code else error
 
     async def _run(self, host: Host) -> None:
-        """Call the program: an async function on the event loop, a blocking one in a thread."""
+        """Run the program: on the event loop if it is async, and otherwise in a thread."""
         program = self.program
         if program.is_async:
             await run_main(program.call(host))
@@ -189,13 +193,13 @@ class Supervisor:
                     self._fail(error)
 
     def check_all_tasks(self) -> None:
-        """Report the unretrieved exceptions of all running processes and of the test."""
+        """Report the task exceptions that a running process, or the test, has never retrieved."""
         for host in self._world.hosts.values():
             if host.runs:
                 self.check_tasks(host.process, RETRIEVAL_BEFORE_END)
 
     def check_crash_loops(self, since: float) -> None:
-        """Fail if a host is in a crash loop.
+        """Raise `AssertionError` if a host is in a crash loop.
 
         A host is in a crash loop if its program started at least `CRASH_LOOP` times after the time
         `since`, and each of those runs ended with the same type of error.

@@ -29,14 +29,16 @@ __tracebackhide__ = True  # pytest shows the program's frames, not the simulator
 
 _T = TypeVar("_T")
 
-#: The number of times that a program may catch `Killed`, for example to release locks.
+#: The number of times that a killed program may catch `Killed`, for example to release locks,
+#: before the simulator forces its thread to exit.
 CATCHES_MAX: Final = 100
 
 #: After `CATCHES_MAX` catches, the maximum number of lines that a program may run before `Killed`
 #: is raised again.
 LINES: Final = 50
 
-#: A thread that uses no CPU for twice this many real seconds is blocked outside the simulation.
+#: The interval, in real seconds, at which a running thread's CPU time is checked. A thread that
+#: uses almost no CPU between two checks is blocked outside the simulation, which fails the test.
 STUCK = 5.0
 
 #: Real seconds to wait for a stuck thread to exit; it may be waiting for a thread that exits later.
@@ -44,7 +46,7 @@ JOIN_TIMEOUT: Final = 1.0
 
 
 class Killed(BaseException):
-    """The process was killed, or the test has ended: none of the process's code may continue."""
+    """Raised in a simulated thread to end it, after its process was killed or the test ended."""
 
 
 class SimulatedThread(Generic[_T]):
@@ -56,7 +58,8 @@ class SimulatedThread(Generic[_T]):
 
     Attributes:
         has_ended: Set when the function has returned.
-        is_stopped: Whether the thread must not continue, like a daemon after the program's exit.
+        is_stopped: Whether the thread must never be resumed, like a daemon thread after its program
+            has exited.
         runs_loop: Whether the thread is inside `asyncio.run` or `run_until_complete`.
     """
 
@@ -124,7 +127,7 @@ class SimulatedThread(Generic[_T]):
         return error
 
     def _start(self) -> None:
-        """Start the thread as a daemon, so that Python can exit even if the thread is stuck."""
+        """Start a real daemon thread, so that Python can exit even if the thread is stuck."""
         thread: Any = self._thread
         is_daemon = thread.daemon
         with outside():
@@ -257,7 +260,11 @@ def current() -> SimulatedThread[Any] | None:
 
 
 def halt() -> NoReturn:
-    """Stop the running code of a process that has just died."""
+    """Stop the calling code, whose simulated process has just died; never return.
+
+    A simulated thread blocks until it is terminated. On the event loop, `Killed` is raised
+    immediately.
+    """
     if (thread := current()) is not None:
         thread.wait(asyncio.Event().wait())
     raise Killed

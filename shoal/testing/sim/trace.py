@@ -1,4 +1,4 @@
-"""The trace of a simulation: typed events that checks and reports read."""
+"""The trace of a simulation: a list of typed events, used by checks and failure reports."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from attrs import define
 
 
 class Kind(Enum):
-    """The type of an event. The value is the event's text in `Cluster.story`."""
+    """The type of an event. Each value is the format string for its text in `Cluster.story`."""
 
     START = "starts"
     KILL = "is killed"
@@ -24,7 +24,7 @@ class Kind(Enum):
     NOTE = "{}"
 
 
-#: The events after which a process no longer exists.
+#: The event types after which a process no longer exists.
 ENDINGS = frozenset({Kind.KILL, Kind.EXIT, Kind.ERROR})
 
 #: The value of `Event.host` for the announcement of a fault.
@@ -39,7 +39,8 @@ class Event:
         at: Virtual seconds since the start.
         host: The host's name, or `FAULT`.
         kind: The type of the event.
-        detail: The printed line, the error or the call. It is formatted only when needed.
+        detail: The value to insert into the event's text, such as a printed line, an error or a
+            `Call`. The value is converted to a string only when the text is needed.
         speaker: For a line of output, the number of the thread or task that wrote it.
     """
 
@@ -51,7 +52,7 @@ class Event:
 
     @property
     def text(self) -> str:
-        """The event in words, without its time and host."""
+        """The description of the event, without its time and host."""
         return self.kind.value.format(self.detail)
 
 
@@ -60,9 +61,9 @@ class Trace:
 
     Attributes:
         events: The events.
-        story: The time, host and text of each event, except for store calls.
+        story: The time, host and text of each event, except the programs' calls into Shoal.
         printed: The lines that the programs wrote to standard output.
-        marked: The events that are relevant to a failure.
+        marked: The events that the failure report highlights as relevant to the failure.
     """
 
     def __init__(self) -> None:

@@ -33,7 +33,7 @@ from shoal.testing.sim.trace import Event, Kind, Trace
 
 
 def directory_prefix(process: int) -> str:
-    """Return the name prefix of the temporary directories that a real process creates."""
+    """Return the name prefix of the simulator's temporary directories for the PID `process`."""
     return f"shoal-hosts-{process}-"
 
 
@@ -69,7 +69,7 @@ class Request:
         return self._ends == (members.get(self.source), members.get(self.to))
 
     def forget(self) -> None:
-        """Drop the request, whether or not it has a response."""
+        """Ignore any later response, and make the server forget the request if it is pending."""
         self.is_over = True
         if self.number is not None and self.is_alive():
             server = self._ends[1]
@@ -79,32 +79,35 @@ class Request:
 
 
 class World:
-    """The simulated world.
+    """The complete state of one simulation: its hosts, network, event loop and trace.
 
     Args:
         seed: The seed for all random choices.
         names: The names of the hosts.
 
     Attributes:
-        network: The network; its `now` is the time.
+        network: The simulated network. `network.now` is the current virtual time in seconds.
         loop: Runs the code of all hosts, and of the test.
         hosts: The hosts by their names.
-        members: The running members, by name.
-        stores: The stores that `shoal.connect` has started, by their scheme.
+        members: The running Shoal members and nodes, by name.
+        stores: The simulated clusters that were started for `shoal.connect`, by URL scheme ("shoal"
+            or "etcd").
         sockets: The sockets that the programs open themselves.
         trace: The recorded events.
         ambushes: The pending faults, by trigger point, such as `BEFORE`. When a program reaches a
             trigger point, the fault's function is called with the program's host and a description
             of the location.
-        calm: The time from which no fault is injected.
+        calm: The virtual time after which no more faults are injected.
         injected: The number of faults of each kind that have taken effect.
-        healed: The time at which the last injected fault ends.
-        duration: The time at which the test returned.
-        dead_tasks: The number of unawaited tasks that ended with a tolerated error.
-        conditions: Whether each condition of `sometimes` has been true.
+        healed: The virtual time at which the last injected fault ends.
+        duration: The virtual time at which the test returned.
+        dead_tasks: The number of unawaited tasks that ended with an error that a fault can cause,
+            and that therefore does not fail the test.
+        conditions: For each condition passed to `sometimes`, by name, whether the condition has
+            been true at least once.
         shared_files: The files outside the hosts' directories that programs have written.
-        on_write: Called with a server's name before it responds to a write; the response is
-            lost if it returns True.
+        on_write: Called with a server's name before the server responds to a write. The response is
+            lost if the callback returns True.
         on_applied: Called with a client's name before the response to its applied write is sent.
     """
 
@@ -141,7 +144,7 @@ class World:
 
     @contextmanager
     def mounted(self) -> Iterator[None]:
-        """Give each host a directory, and delete the directories afterwards."""
+        """Give each host a temporary directory for the duration of the `with` block."""
         with ExitStack() as stack:
             root = stack.enter_context(TemporaryDirectory(prefix=directory_prefix(os.getpid())))
             for name, host in self.hosts.items():
@@ -155,7 +158,10 @@ class World:
         return event if self.loop.is_ending else self.trace.add(event)
 
     def inside(self, host: Host, function: Callable[[], object], part: Part | None = None) -> None:
-        """Call a function in the context of a host's `part`, by default Shoal's I/O thread."""
+        """Call `function` as if it ran in the process on `host`.
+
+        `part` selects the application or Shoal's I/O thread; the default is the I/O thread.
+        """
         here, chosen = HERE.set(part or host.process.engine), CHOSEN.set(host)
         try:
             function()
@@ -230,7 +236,7 @@ class World:
         self.network.partition([host.name, *members])
 
     def later(self, seconds: float, function: Callable[..., object], *args: object) -> None:
-        """Schedule a call that belongs to no process."""
+        """Call `function(*args)` after `seconds` of virtual time, outside any simulated process."""
         self.loop.call_at(self.network.now + seconds, function, *args, context=detached())
 
     # --- requests for the store, over connections
@@ -243,7 +249,10 @@ class World:
         data: bytes,
         answer: Callable[[Answer], object],
     ) -> Request:
-        """Send a request to a server; call `answer` with the response, in the caller's context."""
+        """Send a request from the client `source` to the store server `to`.
+
+        `answer` is called with the response, in the caller's `contextvars` context.
+        """
         request = Request(self, source, to)
         context = copy_context()
 
