@@ -1,4 +1,4 @@
-"""A server's node in the ensemble: its addresses, voter status and state version."""
+"""The Raft node of a ZooKeeper-compatible server: its addresses, role and supported formats."""
 
 from __future__ import annotations
 
@@ -25,7 +25,8 @@ from shoal.zookeeper.wire.requests import REQUEST_SIZE_LIMIT
 #: the client tries another server.
 REQUEST_TIMEOUT: Final = 7.0
 
-#: The gossip tag with the latest version of the state that a server supports.
+#: The gossip tag in which a server advertises the latest format version of the replicated state
+#: that the server supports.
 VERSION_TAG: Final = "zookeeper"
 
 #: A log entry must fit one maximum-size request plus the smaller requests batched before it.
@@ -33,7 +34,7 @@ _CONSENSUS: Final = raft.Config(payload_size_max=REQUEST_SIZE_LIMIT + (4 << 20))
 
 
 class ZookeeperNode(FrontendNode):
-    """The node of a ZooKeeper server."""
+    """The Raft node that replicates the znode tree of a ZooKeeper-compatible server."""
 
     replica = ZookeeperReplica
 
@@ -54,7 +55,7 @@ class ZookeeperNode(FrontendNode):
 
     @property
     def common_version(self) -> int:
-        """The latest version of the state that all servers are known to support."""
+        """The latest version of the state format that all servers are known to support."""
         servers, configuration = self.machine.servers, self.raft.configuration
         alive = (id_ for id_, known in servers.items() if known.is_alive)
         versions = (
@@ -66,8 +67,8 @@ class ZookeeperNode(FrontendNode):
     def is_outnumbered(self, participants: Collection[str]) -> bool:
         """Return whether a majority of the participants has bootstrapped another cluster.
 
-        This happens if servers with empty data directories start while the server that has the
-        imported data is down.
+        A second cluster can form if servers with empty data directories start while the server that
+        has the imported data is down.
         """
         elsewhere = [
             known
@@ -78,7 +79,11 @@ class ZookeeperNode(FrontendNode):
         return bool(self.machine.cluster) and 2 * len(elsewhere) > len(participants)
 
     def follow(self, members: dict[str, Member]) -> None:
-        """On the leader, make the set of voters equal to the participants in `members`."""
+        """Configure this node so that, as leader, it makes the participants in `members` voters.
+
+        `members` holds the `server.N` lines of `zoo.cfg`. Every other server becomes an observer. A
+        live server that does not support the current state version is removed.
+        """
 
         def assign(raft_id: str, name: str) -> Assignment:
             known = self.machine.servers.get(raft_id)
@@ -90,14 +95,14 @@ class ZookeeperNode(FrontendNode):
         self.roster = assign
 
     def _version_of(self, name: str) -> int:
-        """Return the latest version of the state that a server advertises."""
+        """Return the latest state format version that the server `name` advertises; 1 if none."""
         member = self.machine.events.member(name)
         tag = "" if member is None else member.tags.get(VERSION_TAG, "")
         return int(tag) if tag.isdecimal() else 1
 
 
 def make_node(settings: Settings, profile: memberlist.Config | str) -> ZookeeperNode:
-    """Return the node that the settings describe.
+    """Create the server's Raft node from `settings`, without starting the node.
 
     Raises:
         CannotStart: A setting cannot be used.
@@ -141,7 +146,7 @@ def make_node(settings: Settings, profile: memberlist.Config | str) -> Zookeeper
 
 
 def private_key() -> bytes:
-    """Return a random encryption key for a node that has no peers.
+    """Return a random cluster encryption key for a standalone server.
 
     The key prevents clients from bypassing ACLs through the node's gossip and Raft ports.
     """

@@ -1,4 +1,4 @@
-"""A ZooKeeper-compatible server, which consists of a node and the client ports."""
+"""A ZooKeeper-compatible server, which consists of a Raft node and the listeners for clients."""
 
 from __future__ import annotations
 
@@ -31,12 +31,13 @@ class Server(FrontendServer):
     Args:
         settings: The server's settings.
         faults: Faults to inject between the server and its clients, for tests.
-        profile: The timing of gossip.
+        profile: The gossip timing, as a `memberlist.Config` or a preset name such as "lan".
 
     Attributes:
-        node: The server's node.
+        node: The server's Raft node.
         sessions: The sessions of the server's clients.
-        address: The first address at which the server serves clients.
+        address: The bound address of `clientPort`, or of `secureClientPort` if the server has no
+            `clientPort`.
     """
 
     def __init__(
@@ -57,7 +58,7 @@ class Server(FrontendServer):
 
     @property
     def place(self) -> Address:
-        """The first address at which the server serves clients."""
+        """The bound address of `clientPort`, or else of `secureClientPort`."""
         return self.address
 
     async def ready(self) -> None:

@@ -62,9 +62,9 @@ class Member:
 
     Attributes:
         host: The server's host.
-        gossip: The server's first port, for gossip.
-        store: The server's second port, for Raft.
-        votes: False for an observer.
+        gossip: The first port in the `server.N` line, which is used for gossip.
+        store: The second port in the `server.N` line, which is used for Raft.
+        votes: True for a participant, which is a Raft voter; False for an observer.
         client: The server's client address, if its `server.N` line has one.
     """
 
@@ -87,12 +87,12 @@ class Security:
     Attributes:
         skips_acls: Whether every client passes every ACL check.
         super_users: The identities that pass every ACL check.
-        digest_algorithm: The `hashlib` name for the scheme "digest"; None if the scheme is
-            disabled.
+        digest_algorithm: The `hashlib` name of the hash algorithm for the "digest" authentication
+            scheme; None if the scheme is disabled.
         required_schemes: A client must authenticate with at least one of these schemes. If the set
             is empty, authentication is optional.
         ensemble_names: The ensemble names that clients may request; if empty, any name is accepted.
-        audits: Whether writes are logged.
+        audits: Whether write requests are recorded in the audit log.
     """
 
     skips_acls: bool = False
@@ -116,25 +116,28 @@ class Settings:
             None if that port is disabled.
         tick_time, session_min, session_max: The length of a tick, and the minimum and maximum
             session timeout.
-        per_host, per_port: The maximum number of connections from one address and to one port.
+        per_host, per_port: The maximum number of connections from one client IP address, and the
+            maximum number of connections to one client port.
         outstanding_max: The number of queued requests above which the server stops reading from
-            busy connections.
+            connections that have queued requests.
         packet: The maximum size of a request, in bytes.
         keepalive: Whether client connections use TCP keepalive.
         words: The allowed four-letter commands.
-        number: The server's number, from `myid`.
-        members: All servers by number; empty for a standalone server.
+        number: The server's ID, from the file `myid`.
+        members: The servers of the ensemble, by the N of their `server.N` lines; empty for a
+            standalone server.
         listens_everywhere: Whether to listen for peers on all addresses (`quorumListenOnAllIPs`).
         quorum_tls: The TLS settings between servers, or None.
         security: The settings for authentication and authorization.
-        snapshot_count: `snapCount`, or 0 for the default.
+        snapshot_count: The minimum number of log entries between two snapshots (`snapCount`), or 0
+            for the default.
         allows_ttl: Whether TTL nodes can be created.
         container_interval, containers_per_minute: The interval between checks for empty containers
             and expired TTL nodes, and the maximum deletions per minute.
         enforces_quotas: Whether writes beyond a hard quota are rejected.
         metrics, admin: The addresses of the Prometheus endpoint and the admin server, or None.
         command_url: The path of the admin server's commands.
-        ignored: The given keys that have no effect.
+        ignored: The keys in the configuration that have no effect on this server.
         warnings: Messages to log at startup.
     """
 
@@ -181,7 +184,7 @@ class Settings:
 
     @property
     def ensemble(self) -> str:
-        """The servers in the format of `/zookeeper/config`; "" for a standalone server."""
+        """The server list as stored in the znode `/zookeeper/config`; "" if standalone."""
         lines = [f"server.{number}={member}\n" for number, member in sorted(self.members.items())]
         return "".join(lines) + "version=0" if lines else ""
 
@@ -262,8 +265,9 @@ def make_settings(given: Mapping[str, str], folder: Path = Path()) -> Settings:
 def _data_directory(values: Values) -> Path:
     """Return the absolute path of `dataDir`.
 
-    A relative path starts at the working directory. Version 0.1 resolved the path against the
-    directory of `zoo.cfg`, so that location is used instead if it contains data.
+    A relative path is resolved against the working directory. Shoal 0.1 resolved the path against
+    the directory of `zoo.cfg`; if that older location contains data, the older location is used
+    instead.
     """
     text = values.text("dataDir")
     if not text:

@@ -30,7 +30,11 @@ _FAILED: Final = b"\xff\xff\xff\xff"
 def audit(
     session: int, identities: Identities, request: tuple[int, bytes], code: int, response: bytes
 ) -> None:
-    """Log a write request and its result."""
+    """Write one audit log line for each operation in a client's write request.
+
+    `request` is the opcode and the body of the request. `code` is the ZooKeeper error code, or 0
+    for success.
+    """
     op, reader = request[0], Reader(request[1])
     try:
         if op == Op.MULTI:

@@ -1,4 +1,4 @@
-"""The identities of one connection.
+"""Authenticates a client connection, and tracks the identities that ACL checks use.
 
 Source: ZooKeeper's AuthenticationProviders; OpenJDK AVA.java (toRFC2253String).
 """
@@ -19,8 +19,8 @@ from shoal.zookeeper.state.access import FORMER_X509, SUPER, digest_of
 #: The limits are needed because every log entry that a connection writes contains its identities.
 IDENTITIES_MAX, USER_SIZE_MAX = 256, 4096
 
-#: The attributes of a certificate subject that Java writes by name. Java writes every other
-#: attribute as an OID and hexadecimal DER.
+#: The attributes of a certificate subject that Java's `X500Principal` formats by name. Java formats
+#: every other attribute as an OID and hexadecimal DER.
 _KEYWORDS: Final = frozenset({"CN", "C", "L", "ST", "O", "OU", "STREET", "DC", "UID"})
 
 
@@ -28,14 +28,15 @@ class Authentication:
     """The identities that a client has proven.
 
     Args:
-        security: The server's settings.
+        security: The server's authentication and authorization settings.
         host: The client's IP address.
         tls: The connection's TLS state, or None.
 
     Attributes:
-        identities: The identities; the list is updated in place.
-        size: The total length of the identities.
-        is_sufficient: Whether the client has met `enforce.auth.schemes`.
+        identities: The client's `(scheme, ID)` pairs; the list is updated in place.
+        size: The total number of characters in the schemes and IDs of `identities`.
+        is_sufficient: Whether the client has authenticated with a scheme in `enforce.auth.schemes`,
+            or the server requires no authentication.
     """
 
     def __init__(self, security: Security, host: str, tls: ssl.SSLObject | None) -> None:

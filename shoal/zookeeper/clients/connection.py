@@ -1,8 +1,8 @@
-"""One client's connection: its handshake, and its requests in order.
+"""Handles one client connection: performs the handshake, then processes requests in order.
 
 Reads and writes run without an asyncio task. Consecutive write requests are replicated together,
 and any later request waits until the local replica has applied them. Responses and watch events are
-buffered, so that those that are ready at the same time are sent with one system call.
+buffered, so that all output that is ready at the same time is sent with one system call.
 
 Source: ZooKeeper NIOServerCnxn.java, ZooKeeperServer.java (processConnectRequest, processPacket).
 """
@@ -33,9 +33,9 @@ from shoal.zookeeper.wire.requests import CHANGES, NODE_READS, Op
 #: Seconds in which a client has to complete its handshake.
 HANDSHAKE_TIMEOUT: Final = 10.0
 
-#: The minimum timeout in seconds for committing a handshake in an ensemble. The timeout is half of
-#: the requested session timeout if that is longer, which leaves the client time to try another
-#: server.
+#: The minimum timeout in seconds for committing a handshake in an ensemble. If half of the
+#: requested session timeout is longer, that value is used instead; the other half leaves the client
+#: time to try another server.
 COMMIT_TIMEOUT_MIN: Final = 2.0
 
 #: Seconds to wait for this server to catch up with a client that has seen a later zxid.
@@ -61,7 +61,7 @@ _LOCAL: Final = frozenset({*READS, Op.PING, Op.AUTH})
 
 
 class Connection(asyncio.Protocol):
-    """The connection of a client, or of a four-letter command.
+    """A TCP connection that carries a client's session, or a single four-letter command.
 
     Args:
         sessions: The sessions of this server.
@@ -70,7 +70,7 @@ class Connection(asyncio.Protocol):
 
     Attributes:
         place: The client's address.
-        traffic: The connection's traffic.
+        traffic: The connection's packet counts and latencies.
     """
 
     def __init__(
@@ -98,7 +98,7 @@ class Connection(asyncio.Protocol):
 
     @property
     def identities(self) -> Identities:
-        """The client's identities."""
+        """The `(scheme, ID)` pairs that identify the client in ACL checks."""
         return self._authentication.identities
 
     @property
@@ -109,7 +109,7 @@ class Connection(asyncio.Protocol):
     # --- the socket
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Accept the socket, unless a connection limit is reached."""
+        """Register the new connection; close it if it exceeds `maxClientCnxns` or `maxCnxns`."""
         self._transport = transport
         sessions, settings, info = self._sessions, self._settings, transport.get_extra_info
         host, port = (info("peername") or ("::", 0))[:2]  # None if the client has already gone
@@ -198,7 +198,10 @@ class Connection(asyncio.Protocol):
             self._flush()
 
     def _handle_invalid_size(self, field: bytes, size: int) -> None:
-        """Respond if the size field is a four-letter command, and close the connection."""
+        """Close the connection after receiving a packet size that is out of range.
+
+        If the four bytes of the size field are a four-letter command, respond to the command first.
+        """
         if self._client is None and self._work is None and not self._queue and field.isalpha():
             self._output += self._answer_word(field.decode()).encode()
             self.close()
@@ -210,7 +213,7 @@ class Connection(asyncio.Protocol):
         """Handle one request.
 
         A request that the local replica can serve gets an immediate response if no earlier request
-        is in progress, the socket is writable, and no write to the same node is about to be
+        is in progress, the socket is writable, and no write to the same znode is about to be
         applied. Every other request is queued.
         """
         self.traffic.ask()
@@ -234,7 +237,7 @@ class Connection(asyncio.Protocol):
     # --- requests in order
 
     def _process(self) -> None:
-        """Process queued requests until one has to wait, and send the responses."""
+        """Process queued requests until a request has to wait, then send the responses."""
         transport = self._transport
         try:
             while self._queue and self._work is None and self._has_room:
@@ -269,7 +272,7 @@ class Connection(asyncio.Protocol):
         return packet
 
     def _answer_next(self, asker: Asker) -> None:
-        """Respond to the next queued request, or start the work that the response needs."""
+        """Respond to the next queued request, or start its write, `sync` or `closeSession`."""
         xid, op = _HEAD.unpack_from(self._queue[0])
         self._sessions.heard(self._grant.session)  # a throttled client cannot ping
         if not self._authentication.is_sufficient and op != Op.AUTH:
@@ -345,7 +348,7 @@ class Connection(asyncio.Protocol):
         self._sessions.writes.submit(self._work)
 
     def _written(self, write: Write, outcome: Outcome) -> None:
-        """Respond to the requests of a completed write."""
+        """Send the responses for a batch of write requests, or disconnect if the batch failed."""
         if self._settings.security.audits and not isinstance(outcome, BaseException):
             for request, (code, _, response) in zip(write.packets, outcome, strict=True):
                 audit(self._grant.session, self.identities, request, code, response)
@@ -392,7 +395,7 @@ class Connection(asyncio.Protocol):
     # --- the session
 
     async def _handshake(self, packet: bytes) -> None:
-        """Begin a session, or resume one."""
+        """Handle the client's connect request, which opens a new session or resumes a session."""
         reader = Reader(packet)
         reader.int()
         seen, timeout, session = reader.long(), reader.int(), reader.long()
@@ -464,7 +467,7 @@ class Connection(asyncio.Protocol):
         self._output += path
 
     def _reply(self, xid: int, code: int, response: bytes = b"") -> None:
-        """Buffer a response that has the local replica's zxid."""
+        """Buffer a response whose header carries the last zxid applied by the local replica."""
         self._respond(xid, self._sessions.zxid, code, response)
 
     def _respond(self, xid: int, zxid: int, code: int, response: bytes) -> None:

@@ -31,7 +31,7 @@ class Figures:
 
     @property
     def mode(self) -> str:
-        """The server's role in the ensemble."""
+        """The server's role: "standalone", "leader", "follower" or "observer"."""
         if not self.settings.members:
             return "standalone"
         if not self.settings.members[self.settings.number].votes:
@@ -50,12 +50,12 @@ class Figures:
 
     @property
     def ephemerals(self) -> dict[int, tuple[str, ...]]:
-        """The ephemeral nodes by session. Sessions without ephemeral nodes are omitted."""
+        """The paths of the ephemeral znodes by session ID; sessions that own none are omitted."""
         copy = self.sessions.copy
         return {each: own for each in copy.passwords if (own := ephemerals(copy.store, each))}
 
     def monitor(self) -> dict[str, str | float]:
-        """Return all metrics."""
+        """Return the values that the `mntr` command reports, by name."""
         sessions, copy = self.sessions, self.sessions.copy
         traffic = sessions.traffic
         least, average, most = traffic.latency

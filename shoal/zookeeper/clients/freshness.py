@@ -3,9 +3,10 @@
 ZooKeeper does not guarantee that a read without `sync` reflects a write that another server has
 acknowledged, but the read nearly always does, and programs rely on that. ZooKeeper's leader sends a
 commit to all followers together. Raft's leader reports a commit to a follower only after that
-follower has acknowledged the entry, so the slower follower applies the write a round trip later.
-The entry itself normally arrives before the write is acknowledged, so the follower can wait for
-the commit. Like ZooKeeper's behaviour, the delay is an optimisation and not a guarantee.
+follower has acknowledged the entry, so the slower follower applies the write a round trip later. A
+follower normally receives the log entry before the writing client receives its response, so the
+follower can delay a read until the entry is committed. As in ZooKeeper, a read is likely, but not
+guaranteed, to see the write.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from shoal.zookeeper.ensemble import ZookeeperNode
 #: The maximum delay of a read, in seconds.
 DELAY_MAX: Final = 0.25
 
-#: Limits on the unapplied entries that are searched for one read: their number, and their bytes.
+#: The maximum number of unapplied log entries, and of their bytes, that are searched for one read.
 ENTRIES_MAX, SIZE_MAX = 64, 1 << 16
 
 #: The number of digits that the server appends to the name of a sequential node.
@@ -26,10 +27,10 @@ _SEQUENCE_DIGITS: Final = 10
 
 
 class Freshness:
-    """Decides which reads on one server wait for a write.
+    """Decides which reads on a follower must wait until a pending write has been applied.
 
     Args:
-        node: The server's node.
+        node: The server's Raft node.
     """
 
     def __init__(self, node: ZookeeperNode) -> None:
@@ -37,13 +38,14 @@ class Freshness:
         self._overdue = 0  # the index of an entry for which a read has waited in vain
 
     def pending_write(self, request: bytes, offset: int) -> int:
-        """Return the index of the last unapplied entry that may change the node that is read.
+        """Return the index of the last unapplied log entry that may change the requested znode.
 
-        The result is 0 if the read should not wait. An entry is searched for the bytes of the path,
-        so a write to a child also matches. A false match only delays the read.
+        The result is 0 if the read should not wait. An entry matches if its payload contains the
+        bytes of the znode's path, so a write to a child znode also matches. A false match only
+        delays the read.
 
         Args:
-            request: A request that reads one node.
+            request: An encoded request that reads one znode.
             offset: The position of the length-prefixed path in `request`.
         """
         raft = self._node.raft
@@ -64,7 +66,7 @@ class Freshness:
         return 0
 
     async def wait_for(self, index: int, session_timeout: int) -> None:
-        """Wait briefly until the local replica has applied an entry.
+        """Wait up to `DELAY_MAX` seconds for the local replica to apply the log entry `index`.
 
         If the wait times out, no read waits again until that entry is applied, so that a follower
         without a leader or with a stalled disk keeps serving reads without delay.

@@ -16,7 +16,7 @@ from shoal.zookeeper.clients.sessions import Client
 
 
 def command_page(figures: Figures, path: str) -> Page:
-    """Return the page at a path. All pages are read-only."""
+    """Return the admin server's HTTP response for the URL `path`; no command changes state."""
     root = figures.settings.command_url
     if path.rstrip("/") == root:
         links = (f'<a href="{escape(root)}/{name}">{name}</a>\n<br/>\n' for name in _PAGES)

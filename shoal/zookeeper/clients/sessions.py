@@ -46,10 +46,12 @@ QUOTA_PAUSE: Final = 60.0
 #: Seconds for which a server without a leader keeps its client connections open.
 LEADERLESS: Final = 2.0
 
-#: Seconds that a handshake waits for the leader to upgrade the replicated state.
+#: The maximum time, in seconds, that a client handshake waits for the leader to upgrade the
+#: replicated state to a newer format version.
 UPGRADE_TIMEOUT: Final = 1.5
 
-#: The minimum seconds between two log lines about the same kind of rejected client.
+#: The minimum interval, in seconds, between two log lines about connections that were rejected for
+#: the same reason.
 REJECTION_PAUSE: Final = 10.0
 
 
@@ -68,7 +70,7 @@ class Client(Protocol):
 
     @property
     def identities(self) -> Identities:
-        """The client's identities."""
+        """The `(scheme, ID)` pairs that identify the client in ACL checks."""
 
     def notify(self, events: Iterable[WatchedEvent]) -> None:
         """Send watch events to the client."""
@@ -78,20 +80,20 @@ class Client(Protocol):
 
 
 class Sessions:
-    """All clients of one server.
+    """Manages the connections and sessions of the clients that are connected to one server.
 
     Args:
-        node: The server's node.
+        node: The server's Raft node.
         settings: The server's settings.
 
     Attributes:
-        clients: The connections, by session.
+        clients: The connections that have completed their handshake, by session ID.
         handshakes: The connections whose handshake is in progress.
-        hosts: The number of connections from each address.
+        hosts: The number of connections from each client IP address.
         ports: The number of connections to each port.
         queued: The number of requests that are queued on all connections.
-        past: The total traffic of closed connections.
-        freshness: Decides which reads wait for a write.
+        past: The combined packet counts and latencies of closed connections.
+        freshness: Decides which reads must wait until a pending write has been applied.
         writes: The pending write requests.
     """
 
@@ -133,11 +135,11 @@ class Sessions:
 
     @property
     def traffic(self) -> Traffic:
-        """The traffic of all clients. Complexity: O(connections)."""
+        """The combined statistics of open and closed connections. Complexity: O(connections)."""
         return total((self.past, *(client.traffic for client in self.clients.values())))
 
     def watchers(self) -> dict[str, list[int]]:
-        """Return the sessions that watch each path."""
+        """Return the IDs of the sessions on this server that watch each path, by path."""
         found: dict[str, list[int]] = {}
         for session, paths in self.copy.zookeeper.watches.by_session().items():
             for path in paths:
@@ -162,14 +164,14 @@ class Sessions:
     def request_size_max(self) -> int:
         """The maximum size of a request in bytes.
 
-        Until the replicated state is upgraded from version 1, the limit is at most the default,
-        `PACKET_SIZE_MAX`.
+        The limit is `jute.maxbuffer`. While the replicated state is still at format version 1, the
+        limit is capped at the default, `PACKET_SIZE_MAX`.
         """
         size = self._settings.packet
         return size if self.copy.version > 1 else min(size, PACKET_SIZE_MAX)
 
     def log_rejection(self, client: Client, kind: str, detail: str) -> None:
-        """Log why a connection is closed, unless the same kind of reason was logged recently."""
+        """Log why a connection is being closed, at most once per `REJECTION_PAUSE` per `kind`."""
         now = self._loop.time()
         if now - self._rejections_logged_at.get(kind, -math.inf) >= REJECTION_PAUSE:
             self._rejections_logged_at[kind] = now
@@ -179,15 +181,15 @@ class Sessions:
     # --- requests
 
     async def wait_for(self, zxid: int) -> None:
-        """Wait until the local replica has applied a transaction."""
+        """Wait until the local replica has applied the transaction `zxid`."""
         await self.node.until(lambda: self.zxid >= zxid)
 
     async def wait_for_upgrade(self) -> None:
-        """Wait for the upgrade to the latest state version that all servers support.
+        """Wait until the replicated state has the latest format version that all servers support.
 
-        The wait ends after `UPGRADE_TIMEOUT` seconds, because the upgrade may never happen. The
-        leader starts the upgrade, and may not know a failed server's version even if this server
-        does.
+        The wait ends after `UPGRADE_TIMEOUT` seconds, because the upgrade may never happen. Only
+        the leader starts the upgrade, and the leader may not know which version a failed server
+        supports, even if this server knows.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(UPGRADE_TIMEOUT):
@@ -199,7 +201,11 @@ class Sessions:
         return version < VERSION and version < self.node.common_version
 
     async def open(self, timeout: int) -> tuple[Grant, bytes]:
-        """Open a session; return its grant and its password. `timeout` is in milliseconds."""
+        """Open a session; return its `Grant` (ID, timeout and handshake zxid) and its password.
+
+        `timeout` is the requested session timeout in milliseconds, which is clamped to the
+        configured minimum and maximum.
+        """
         password = token_bytes(16)
         timeout = max(1, self._settings.session_min, min(timeout, self._settings.session_max))
         zxid, (session, timeout) = await self.node.run(OPEN, timeout, password)
@@ -214,14 +220,14 @@ class Sessions:
         return Grant(session, timeout, zxid) if timeout else None
 
     async def close(self, grant: Grant) -> None:
-        """End a session."""
+        """Close the session of `grant`, unless it has since moved to a newer connection."""
         fence = [grant.connected_at] if self.copy.version > 1 else []
         await self.node.run(CLOSE, grant.session, *fence)
 
     # --- events
 
     def heard(self, session: int) -> None:
-        """Record that a session's client is alive."""
+        """Record that a client is active, so that the next session renewal includes `session`."""
         self._heard[session] = None
 
     def _identities_of(self, session: int) -> Identities:
@@ -278,7 +284,10 @@ class Sessions:
     # --- periodic work
 
     async def live(self) -> None:
-        """Renew sessions and do the leader's housekeeping, until cancelled."""
+        """Periodically renew the sessions of active clients, until cancelled.
+
+        On the leader, also publish the server list, delete expired znodes and check quotas.
+        """
         shortest = min(self._settings.session_min, self._settings.container_interval) / 1000
         pulse = max(PULSE_MIN, min(shortest / 4, PULSE_MAX))
         try:
@@ -325,7 +334,7 @@ class Sessions:
     def _propose(self, kind: int, *fields: object) -> asyncio.Task[None]:
         """Replicate a request in a background task, and return the task.
 
-        A failure is only logged, because the periodic work proposes a new request later.
+        A failure is only logged, because the periodic housekeeping proposes a new request later.
         """
 
         async def propose() -> None:

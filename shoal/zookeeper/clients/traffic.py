@@ -9,18 +9,18 @@ from time import perf_counter, time
 
 
 class Traffic:
-    """The traffic of one connection, or of several together.
+    """The packet counts and latencies of one connection, or the totals of several connections.
 
     Attributes:
         received: The number of requests.
-        sent: The number of responses and events.
+        sent: The number of responses and watch events that were sent.
         answered: The number of responses.
         waited: The total latency of all responses, in seconds.
         shortest, longest: The minimum and maximum latency, in seconds.
         began: When the counting began, in seconds since the epoch.
         last_request: The header of the latest request: its xid and its type.
-        last_zxid, last_latency, last_answered_at: The zxid of the latest response, its
-            latency, and the `perf_counter` value at which the response was sent.
+        last_zxid, last_latency, last_answered_at: The zxid of the latest response, its latency in
+            seconds, and the `perf_counter` value at which the response was sent.
     """
 
     __slots__ = (
@@ -87,7 +87,7 @@ class Traffic:
 
 
 def total(parts: Iterable[Traffic]) -> Traffic:
-    """Return the traffic of several connections together."""
+    """Return the combined packet counts and latencies of several connections."""
     found = Traffic()
     for part in parts:
         found.received += part.received

@@ -1,4 +1,4 @@
-"""The four-letter commands.
+"""ZooKeeper's four-letter commands, such as `ruok`, `srvr` and `mntr`.
 
 Source: ZooKeeper's administrator's guide, and its server.command package.
 """
@@ -24,7 +24,7 @@ _OPERATIONS: Final[dict[int, str]] = {
 
 
 def answer_word(figures: Figures, word: str) -> str:
-    """Return the response to a command."""
+    """Return the response to the four-letter command `word`; "" if it is allowed but unknown."""
     allowed = figures.settings.words
     if word not in allowed and "*" not in allowed:
         return f"{word} is not executed because it is not in the whitelist.\n"

@@ -1,9 +1,9 @@
 """Replicates the write requests of one server's clients.
 
 The writes that all connections submit in one event-loop iteration share a log entry, so the cost of
-forwarding and replicating an entry is divided among them. No write waits for an earlier entry. A
-connection submits its next write only after the previous write has completed, which keeps the
-requests of each session in order.
+forwarding and replicating an entry is divided among them. A new entry is proposed without waiting
+for earlier entries to commit. A connection submits its next write only after the previous write has
+completed, which keeps the requests of each session in order.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ from shoal.zookeeper.state.replica import BATCH, CHANGE, WRITE, Option, encode_r
 #: request is added to the entry.
 BATCH_MAX, BATCH_SIZE_MAX = 1000, 1 << 20
 
-#: The code, zxid and response of each request of a write.
+#: The ZooKeeper error code (0 for success), zxid and encoded response of each request in a `Write`.
 Results: TypeAlias = Sequence[tuple[int, int, bytes]]
 
-#: The results of a write, or the reason why the results are unknown.
+#: The results of a `Write`, or the exception with which the write failed.
 Outcome: TypeAlias = Results | BaseException
 
 
@@ -53,16 +53,17 @@ class Grant(NamedTuple):
 
 @define(eq=False)
 class Write:
-    """Consecutive write requests of one connection.
+    """A run of consecutive write requests from one connection, which are replicated together.
 
     Attributes:
-        grant: The connection's session.
-        identities: The client's identities.
+        grant: The connection's session ID, session timeout and handshake zxid.
+        identities: The client's `(scheme, ID)` pairs, for ACL checks.
         packets: The opcode and the body of each request.
         size: The total size of the requests and the identities, in bytes.
         on_done: Called when the local replica has applied the requests, or when the write has
             failed. A failed write may have been applied.
-        proposal: The proposal of the log entry, if the entry contains no other write.
+        proposal: The pending Raft proposal, if this write has a log entry to itself; otherwise
+            None.
     """
 
     grant: Grant
@@ -74,10 +75,10 @@ class Write:
 
 
 class Writes:
-    """The pending writes of one server.
+    """Batches the write requests of one server's clients into log entries, and reports results.
 
     Args:
-        node: The server's node.
+        node: The server's Raft node.
         settings: The server's settings.
     """
 
@@ -94,7 +95,7 @@ class Writes:
         self._committed: list[tuple[int, list[Write], Sequence[Results | str]]] = []
 
     def submit(self, write: Write) -> None:
-        """Start a write; its callback is called after this method has returned."""
+        """Queue a write for replication; `write.on_done` is never called from within this call."""
         if not self._queued:
             self._loop.call_soon(self._propose_queued)
         self._queued[write] = None
@@ -102,15 +103,15 @@ class Writes:
     def cancel(self, write: Write) -> None:
         """Stop retrying the write of a closed connection; the write may still be applied.
 
-        A write that shares its entry is not stopped. Such a write fails with `SessionMoved` if the
-        session reconnects first.
+        A write that shares its log entry with other writes is still retried. Such a write fails
+        with `SessionMoved` if its session reconnects before the entry is applied.
         """
         self._queued.pop(write, None)
         if write.proposal is not None:
             write.proposal.cancel()
 
     def complete_applied(self) -> None:
-        """Complete the committed writes that the local replica has applied."""
+        """Call `on_done` for each committed write that the local replica has now applied."""
         if self._committed:
             committed, self._committed = self._committed, []
             for entry in committed:
@@ -130,7 +131,7 @@ class Writes:
             proposal.add_done_callback(partial(self._proposal_done, writes))
 
     def _batches(self, writes: list[Write]) -> Iterator[list[Write]]:
-        """Divide `writes` into log entries."""
+        """Divide `writes` into batches, each of which becomes one log entry."""
         count_max = BATCH_MAX if self._node.tree.version >= 3 else 1
         batch: list[Write] = []
         count = size = 0
@@ -179,7 +180,10 @@ class Writes:
         self._complete(zxid, writes, results)
 
     def _complete(self, zxid: int, writes: list[Write], results: Sequence[Results | str]) -> None:
-        """Pass each write its results, once a read from the local replica would see the write."""
+        """Call each write's `on_done` with its results, once the local replica has applied `zxid`.
+
+        A read from the local replica then sees the write.
+        """
         if self._node.copy.store.applied_index < zxid:
             self._committed.append((zxid, writes, results))
             return
@@ -193,5 +197,5 @@ def _fail(writes: list[Write], error: BaseException) -> None:
 
 
 def wall_time() -> int:
-    """Return the wall-clock time for node stats, in milliseconds."""
+    """Return the time in milliseconds since the epoch, for a znode's `ctime` and `mtime`."""
     return time.time_ns() // 1_000_000

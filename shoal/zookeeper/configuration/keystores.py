@@ -66,7 +66,7 @@ class KeyStore:
         return key, others if own is None else [own, *others]
 
     def error(self, reason: str) -> CannotStart:
-        """Return an error that names the setting and the file."""
+        """Return a `CannotStart` error whose message has the setting, the file and `reason`."""
         return CannotStart(f"can't use {self.setting}.location {self.path}: {reason}")
 
 
@@ -110,8 +110,10 @@ def _read_jks(data: bytes, password: str) -> tuple[PrivateKeyTypes | None, list[
 def _decrypt_jks_key(der: bytes, secret: bytes) -> PrivateKeyTypes:
     """Decrypt the private key of a JKS entry.
 
-    `der` has the structure `SEQUENCE { algorithm, OCTET STRING { salt, encrypted key, checksum }
-    }`. The encrypted key is the key XORed with a SHA-1 stream.
+    `der` has the structure
+    `SEQUENCE { algorithm, OCTET STRING { salt, encrypted key, checksum } }`. The encrypted key is
+    the private key XORed with a keystream that SHA-1 derives from the salt and the password
+    `secret`.
     """
     body, _ = _der_value(der)
     _, rest = _der_value(body)

@@ -22,7 +22,7 @@ class Treatment(Enum):
 
 
 class Setting(NamedTuple):
-    """A group of settings.
+    """One row of the settings table: related `zoo.cfg` settings that are treated identically.
 
     Attributes:
         treatment: How the server treats these settings.
@@ -35,7 +35,8 @@ class Setting(NamedTuple):
     note: str
 
 
-#: The lower-case values that disable a feature. A rejected setting is accepted with these values.
+#: The lower-case values that disable a feature. A setting that is otherwise rejected is accepted if
+#: it has one of these values.
 OFF: Final = frozenset({"", "false", "0", "-1"})
 
 _SUPPORTED: Final = {
@@ -293,7 +294,9 @@ _BY_NAME: Final = {name: setting for setting in SETTINGS for name in setting.nam
 
 
 def find_setting(name: str) -> Setting | None:
-    """Return the row of a setting; an exact name takes precedence over a pattern.
+    """Return the table row for the setting `name`, or None if the setting is unknown.
+
+    An exact name takes precedence over a `*` pattern.
 
     >>> find_setting("connection_throttle_tokens").treatment.name
     'REJECTED'

@@ -1,4 +1,4 @@
-"""The TLS settings, and the contexts for clients and for other servers."""
+"""Reads the TLS settings, and builds SSL contexts for client and server-to-server connections."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _PROTOCOLS: Final = {
 
 @frozen
 class ClientTls:
-    """The settings of `secureClientPort`."""
+    """The TLS settings for client connections on `secureClientPort`."""
 
     keys: KeyStore
     trusted: KeyStore | None
@@ -55,13 +55,13 @@ class ClientTls:
 
 @frozen
 class QuorumTls:
-    """The settings of `sslQuorum`."""
+    """The key store and trust store for TLS between servers (`sslQuorum`)."""
 
     keys: KeyStore
     trusted: KeyStore
 
     def credentials(self) -> ssl.SSLContext | tuple[str, str, str]:
-        """Return the value for a node's `tls` argument.
+        """Return the TLS credentials in the form that the `tls` argument of `shoal.Node` takes.
 
         The value is a tuple of file paths if the files are unencrypted PEM, so that the node can
         reload the files. Otherwise the value is an `SSLContext`.
@@ -85,7 +85,7 @@ class QuorumTls:
 
 
 def read_client_tls(values: Values) -> ClientTls:
-    """Return the settings of `secureClientPort`."""
+    """Read the TLS settings for `secureClientPort` from the `ssl.*` keys of `zoo.cfg`."""
     keys, trusted = _key_store(values, "ssl.keyStore"), _key_store(values, "ssl.trustStore")
     if keys is None:
         raise ConfigurationError("secureClientPort needs ssl.keyStore.location")
@@ -107,7 +107,7 @@ def read_client_tls(values: Values) -> ClientTls:
 
 
 def _versions(values: Values, suites: tuple[str, ...]) -> frozenset[ssl.TLSVersion]:
-    """Return the TLS versions that both the protocols and the cipher suites allow."""
+    """Return the TLS versions that both the protocol settings and `ssl.ciphersuites` allow."""
     key = "ssl.enabledProtocols" if values.text("ssl.enabledProtocols") else "ssl.protocol"
     names = values.words(key) or ("TLS",)
     versions = frozenset(version for name in names for version in _PROTOCOLS.get(name, ()))
@@ -130,7 +130,7 @@ def _versions(values: Values, suites: tuple[str, ...]) -> frozenset[ssl.TLSVersi
 
 
 def read_quorum_tls(values: Values) -> QuorumTls | None:
-    """Return the settings of `sslQuorum`, or None if it is off."""
+    """Read the settings for TLS between servers; return None unless `sslQuorum` is true."""
     if not values.flag("sslQuorum"):
         return None
     keys = _key_store(values, "ssl.quorum.keyStore")

@@ -23,8 +23,8 @@ _EXTENSIBLE: Final = (_PREFIX, "admin.", "metricsProvider.", "ssl.quorum.")
 
 
 #: ZooKeeper ignores keys with the prefix `zookeeper.` in `zoo.cfg`. This server applies such keys,
-#: except for the keys that match this pattern. Those keys would grant access that the same file
-#: does not grant in ZooKeeper.
+#: but ignores the keys that match this pattern, because applying them would grant access that
+#: ZooKeeper does not grant with the same file.
 _GRANTING: Final = re.compile(r"zookeeper\.(skipACL|admin\..*|.*\.super(Digest|User))")
 
 
@@ -90,15 +90,15 @@ class Values:
     """Typed access to the supported settings. Invalid values raise `ConfigurationError`.
 
     Args:
-        given: The keys and values.
+        given: The keys and values from `zoo.cfg` and from system properties.
         folder: The directory of `zoo.cfg`.
 
     Attributes:
         ignored: The given keys that have no effect.
-        warnings: Messages for the log.
+        warnings: Warnings about the settings, which the server logs at startup.
 
     Raises:
-        ConfigurationError: A key is unknown or rejected.
+        ConfigurationError: A key is unknown, or enables a feature that is not supported.
     """
 
     def __init__(self, given: Mapping[str, str], folder: Path) -> None:
@@ -109,7 +109,7 @@ class Values:
         self.add(given)
 
     def add(self, given: Mapping[str, str]) -> None:
-        """Check the given settings against the table, and store the supported settings."""
+        """Check `given` against the table of known settings, and store the supported settings."""
         for key, value in given.items():
             name = key.removeprefix(_PREFIX)
             setting = find_setting(name)
@@ -128,7 +128,7 @@ class Values:
                 self.ignored.append(key)
 
     def text(self, key: str) -> str:
-        """Return a value, or "" if the key is absent."""
+        """Return the value of the setting `key` as a string, or "" if the key is absent."""
         return self._supported.get(key, "")
 
     def below(self, prefix: str) -> dict[str, str]:
@@ -148,14 +148,14 @@ class Values:
         return default if value == -1 else value
 
     def port(self, key: str, default: int) -> int:
-        """Return a port number."""
+        """Return the setting `key` as a port number; an absent key or -1 gives `default`."""
         value = self.number(key, default)
         if value > PORT_MAX:
             raise ConfigurationError(f"{key} must be {PORT_MAX} or less, not {value}")
         return value
 
     def flag(self, key: str, *, default: bool = False) -> bool:
-        """Return a boolean."""
+        """Return the setting `key` as a boolean, or `default` if the key is absent."""
         text = self.text(key).lower()
         if text not in {"", "true", "false"}:
             raise ConfigurationError(f"{key} must be true or false, not {text!r}")
@@ -164,8 +164,8 @@ class Values:
     def path(self, key: str) -> Path | None:
         """Return the path in a setting, or None if the key is absent.
 
-        A relative path starts at the working directory. If the path exists only relative to the
-        directory of `zoo.cfg`, that location is used instead.
+        A relative path is resolved against the working directory. If the path exists only relative
+        to the directory of `zoo.cfg`, that location is used instead.
         """
         text = self.text(key)
         if not text:

@@ -36,7 +36,7 @@ class Recovered:
     """The tree recovered from ZooKeeper's files.
 
     Attributes:
-        tree: The nodes.
+        tree: The znodes, after the transaction log has been replayed.
         epoch: The highest epoch that the ZooKeeper server knew of.
         report: One line for each item that was read or verified.
     """
@@ -47,7 +47,10 @@ class Recovered:
 
 
 def find_files(directories: Iterable[Path], kind: str) -> list[tuple[int, Path]]:
-    """Return the snapshots or logs below some directories, sorted by the zxid in their names."""
+    """Find the files named `<kind>.<zxid>` in `directories` and their subdirectories.
+
+    `kind` is "snapshot" or "log". Return `(zxid, path)` pairs in ascending order.
+    """
     found = {
         (int(match[2], 16), path.resolve())
         for directory in directories
@@ -60,12 +63,13 @@ def find_files(directories: Iterable[Path], kind: str) -> list[tuple[int, Path]]
 def read_directories(
     directories: list[Path], *, snapshot_only: bool = False, skip_digest: bool = False
 ) -> Recovered:
-    """Return the tree in a `dataDir` and, if there is a separate one, a `dataLogDir`.
+    """Recover and verify the znode tree from ZooKeeper's snapshots and transaction logs.
 
     Args:
         directories: The `dataDir`, followed by the `dataLogDir` if there is one.
         snapshot_only: Whether to accept a snapshot without any transaction log.
-        skip_digest: Whether to accept a tree that differs from ZooKeeper's digest.
+        skip_digest: Whether to accept a tree whose digest differs from the digest that ZooKeeper
+            recorded.
 
     Raises:
         NotReadable: There is no data, or it is damaged or incomplete.
@@ -215,7 +219,10 @@ def _follows(zxid: int, previous: int) -> bool:
 
 
 def _transactions(path: Path, report: list[str]) -> Iterator[tuple[Transaction, Reader]]:
-    """Yield the transactions of a log, which ends with zero padding or with a torn write."""
+    """Yield the header of each transaction in a log file, and a reader for its other fields.
+
+    Zero padding at the end is ignored. A torn final write adds a warning to `report`.
+    """
     data = path.read_bytes()
     end = len(data.rstrip(b"\0"))
     if end and int.from_bytes(data[:4], "big") != _LOG_MAGIC:

@@ -28,7 +28,8 @@ from shoal.zookeeper.wire.requests import REQUEST_SIZE_LIMIT, Acl
 #: The maximum number of bytes of the encoded tree in one log entry.
 ENTRY_SIZE: Final = 2 << 20
 
-#: The timeout in seconds for each entry, including the last entry, which builds the whole tree.
+#: The timeout in seconds for committing and applying one log entry of an import. The timeout is
+#: long because applying the last entry builds the whole tree.
 ENTRY_TIMEOUT: Final = 3600.0
 
 
@@ -40,7 +41,9 @@ async def import_directory(
     snapshot_only: bool = False,
     skip_digest: bool = False,
 ) -> str:
-    """Import a ZooKeeper's data, and return a report. A failed import can be repeated.
+    """Import the data of a stopped Apache ZooKeeper server, and return a report.
+
+    A failed import can safely be repeated.
 
     Args:
         directory: ZooKeeper's `dataDir`.
@@ -78,7 +81,7 @@ async def import_directory(
 
 
 def _warnings(tree: Tree, settings: Settings) -> Iterator[str]:
-    """Yield warnings about oversized nodes and about ACL schemes that match no client."""
+    """Yield warnings about znodes above `jute.maxbuffer`, and about unsupported ACL schemes."""
     unsupported: dict[str, list[str]] = {}
     for path, node in tree.nodes.items():
         size = len(node.data or b"")
@@ -104,7 +107,10 @@ def _warnings(tree: Tree, settings: Settings) -> Iterator[str]:
 
 
 def _persistent_nodes(tree: Tree, zxid: int) -> Iterator[tuple[str, Node, Acl]]:
-    """Yield the nodes as they are after all sessions have ended in transaction `zxid`."""
+    """Yield the path, content and ACL of each non-ephemeral znode.
+
+    The stats are computed as if the transaction `zxid` had deleted all ephemeral znodes.
+    """
     children: Counter[str] = Counter()
     changed: dict[str, int] = {}
     for path, node in tree.nodes.items():
@@ -133,7 +139,10 @@ def _persistent_nodes(tree: Tree, zxid: int) -> Iterator[tuple[str, Node, Acl]]:
 
 
 async def _write(data: bytes, settings: Settings) -> None:
-    """Write the state to a temporary directory, then rename the directory to its final name."""
+    """Write the encoded tree `data` to a new Raft log in `settings.state_directory`.
+
+    The log is written in a temporary directory, which is renamed once the log is complete.
+    """
     partial = settings.state_directory.with_suffix(".importing")
     shutil.rmtree(partial, ignore_errors=True)
     async with ZookeeperNode(

@@ -42,7 +42,7 @@ class Transaction(NamedTuple):
 
 @define
 class Znode:
-    """A node as ZooKeeper stores it; `creates` counts the children that were ever created."""
+    """A znode as ZooKeeper stores it; `creates` counts the children that were ever created."""
 
     data: bytes | None
     acl: Acl = OPEN
@@ -65,13 +65,13 @@ class Znode:
 
     @property
     def is_ephemeral(self) -> bool:
-        """Whether the node belongs to a session."""
+        """Whether the znode is ephemeral, that is, owned by a session."""
         return self.owner != 0 and not self.lifetime
 
 
 @define
 class Tree:
-    """All nodes by path.
+    """The znodes of an Apache ZooKeeper server, by path.
 
     Attributes:
         zxid: The zxid of the last transaction that was applied.
@@ -84,13 +84,13 @@ class Tree:
     _ephemerals: dict[int, set[str]] = field(factory=dict, init=False)
 
     def put(self, path: str, node: Znode) -> None:
-        """Add or replace a node."""
+        """Add or replace the znode at `path`."""
         self.nodes[path] = node
         if node.is_ephemeral:
             self._ephemerals.setdefault(node.owner, set()).add(path)
 
     def compute_digest(self) -> int:
-        """Return ZooKeeper's digest of the tree: the sum of the CRCs of the nodes."""
+        """Return ZooKeeper's digest of the tree: the sum of the CRC-32s of the znodes."""
         total = 0
         for path, node in self.nodes.items():
             if not path.startswith("/zookeeper/"):

@@ -41,11 +41,11 @@ Identities: TypeAlias = Sequence[tuple[str, str]]
 #: The identity of a client that passes every ACL check.
 SUPER: Final = ("super", "")
 
-#: The scheme for a certificate subject in the format of version 0.1. Identities in this scheme
-#: match stored x509 entries.
+#: The identity scheme for a client's certificate subject in the format that Shoal 0.1 used. An
+#: identity in this scheme matches `x509` ACL entries that were stored in that older format.
 FORMER_X509: Final = "x509.former"
 
-#: The schemes that the "auth" entry of a new ACL expands to.
+#: An "auth" entry in a new ACL is replaced by the client's identities in these schemes.
 AUTHENTICATED: Final = frozenset({"digest", "x509"})
 
 #: The system znodes, which the server creates. Parents come before their children.
@@ -57,7 +57,7 @@ _DELETED: Final = EventType.DELETED
 
 
 class _Stored(NamedTuple):
-    """A node's ACL and its `aversion`. `czxid` is stored only because snapshots contain it."""
+    """A znode's ACL and ACL version; `czxid` is kept only because the snapshot format has it."""
 
     czxid: int
     version: int
@@ -101,7 +101,7 @@ def checked(acl: Acl, identities: Identities, path: str) -> Acl:
 
 
 def is_valid(entry: Entry) -> bool:
-    """Return whether an entry has a supported scheme and a well-formed ID."""
+    """Return whether an ACL entry has a supported scheme and a well-formed ID."""
     match entry.scheme:
         case "world":
             return entry.id == "anyone"
@@ -118,7 +118,7 @@ def is_valid(entry: Entry) -> bool:
 
 
 def allows(acl: Iterable[Entry], permission: int, identities: Identities) -> bool:
-    """Return whether an ACL grants one of the bits of `permission` to a client."""
+    """Return whether `acl` grants any bit of `permission` to a client with `identities`."""
     return SUPER in identities or any(
         entry.permissions & permission and _matches(entry, identities) for entry in acl
     )
@@ -136,7 +136,7 @@ def _matches(entry: Entry, identities: Identities) -> bool:
 
 
 class AccessLists:
-    """The ACLs of all nodes whose ACL is not the open default.
+    """The ACLs of all znodes; a znode without a stored ACL is open to everyone.
 
     Attributes:
         pending: The ACLs of the nodes that the current transaction creates, in order.
@@ -161,7 +161,7 @@ class AccessLists:
         return path not in self._stored
 
     def version(self, path: str) -> int:
-        """Return a node's `aversion`."""
+        """Return the ACL version (`aversion`) of the znode at `path`; 0 if the znode is absent."""
         stored = self._stored.get(path)
         return 0 if stored is None else stored.version
 
@@ -201,7 +201,7 @@ class AccessLists:
             self._stored.pop(path, None)
 
     def on_event(self, event: WatchedEvent) -> Acl | None:
-        """Update the ACLs after a tree change.
+        """Update the stored ACLs after the creation or deletion that `event` reports, if any.
 
         Return the ACL of the event's node, or None if the node has the default open ACL.
         """
@@ -241,12 +241,12 @@ class Permits:
         identities: The client's identities.
         changes: The requests.
         allows_ttl: Whether nodes with a time to live may be created.
-        is_current: If false, the rules of state version 1 apply. Under those rules, system nodes
-            can be deleted, and a sequential node is tracked under its path without the sequence
-            number.
+        is_current: False to replay an entry with the rules of state format version 1. Under those
+            rules, system znodes can be deleted, and later requests in the transaction find a new
+            sequential znode's ACL under the path without the sequence number.
 
     Attributes:
-        aversions: For each checked request, the `aversion` of its node.
+        aversions: For each checked request, the ACL version of the znode that the request targets.
     """
 
     def __init__(
@@ -268,7 +268,7 @@ class Permits:
         self.aversions: list[int] = []
 
     def __call__(self, request: Request) -> None:
-        """Raise a `ZookeeperError` if the next request is not allowed."""
+        """Check the transaction's next request; raise `ZookeeperError` if it is not permitted."""
         path = request.path
         parent = parent_of(path) if path.startswith("/") else path
         if isinstance(request, CreateRequest):

@@ -1,4 +1,4 @@
-"""Converts the tree of an Apache ZooKeeper into the state of a server."""
+"""Converts a znode tree imported from Apache ZooKeeper into Shoal's replicated state."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ from shoal.zookeeper.wire.requests import OPEN, REQUEST_SIZE_LIMIT, Acl, Entry
 
 
 def encode_tree(nodes: Iterable[tuple[str, Node, Acl]], zxid: int) -> bytes:
-    """Return a state that preserves the nodes' stats exactly, and whose last zxid is `zxid`."""
+    """Serialise znodes and their ACLs as a replica state whose last applied zxid is `zxid`.
+
+    Each znode's stat is preserved exactly.
+    """
     empty = Store(evolve(CONFIG, value_size_max=REQUEST_SIZE_LIMIT))
     lists = AccessLists(empty)
     keys: list[tuple[str, bytes, int, int, int, int]] = []
@@ -57,13 +60,13 @@ def decode_tree(data: bytes) -> tuple[Store, bytes]:
     return reader.finish(), acls
 
 
-#: A node imported by version 0.1: path, data, version, number of children ever created, ctime,
-#: mtime, lifetime and ACL.
+#: A znode in an import log entry of Shoal 0.1: path, data, version, number of children ever
+#: created, ctime, mtime, lifetime and ACL.
 Row: TypeAlias = tuple[str, bytes | None, int, int, int, int, int, Iterable[tuple[int, str, str]]]
 
 
 def load(store: Store, lists: AccessLists, rows: Iterable[Row]) -> int:
-    """Replay an import entry that version 0.1 wrote; return the number of nodes in the entry."""
+    """Replay an import log entry that Shoal 0.1 wrote; return the number of znodes in it."""
     operations: list[Operation] = []
     acls: dict[str, tuple[Entry, ...]] = {}
     zxid = store.state.newest + 1

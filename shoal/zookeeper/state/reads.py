@@ -47,7 +47,7 @@ class Asker:
         replica: The replica that serves the request.
         session: The client's session.
         identities: The client's authenticated identities.
-        notify: Sends the client an event.
+        notify: Sends a watch event to the client.
     """
 
     replica: ZookeeperReplica
@@ -56,7 +56,7 @@ class Asker:
     notify: Callable[[WatchedEvent], None]
 
     def require(self, permission: int, path: str) -> None:
-        """Raise NoAuth if the client lacks a permission on a node."""
+        """Raise the NoAuth error if the client lacks `permission` on the znode at `path`."""
         self.replica.lists.require(permission, path, self.identities)
 
 

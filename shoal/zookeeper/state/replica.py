@@ -4,12 +4,13 @@
     snapshot   length of the header (8 bytes), the header in msgpack, the base class's snapshot
 
 All servers must apply an entry identically, also during a rolling upgrade, and an old log must
-replay with the original results. The state therefore has a version. The version starts at 1, and
-the leader raises it with `CONFIGURE` once every server supports a later version.
+replay with the original results. The replicated state therefore has a format version. The version
+starts at 1, and the leader increases it with a `CONFIGURE` entry once every server supports a later
+version.
 
-Version 2 adds `WRITE`, which replaces `CHANGE`. `WRITE` rejects writes from a session's superseded
-connections, protects `/zookeeper`, and allows large nodes. Version 3 adds `BATCH`, which has the
-same effect as one `WRITE` for each of several connections.
+Version 2 adds the entry type `WRITE`, which replaces `CHANGE`. `WRITE` rejects writes from an old
+connection of a session that has reconnected, protects `/zookeeper`, and allows large nodes. Version
+3 adds `BATCH`, which has the same effect as one `WRITE` for each of several connections.
 """
 
 from __future__ import annotations
@@ -66,14 +67,15 @@ from shoal.zookeeper.wire.requests import (
 
 OPEN, ATTACH, RENEW, CHANGE, CLOSE, EXPIRE, LOAD, CONFIGURE, WRITE, IMPORT, BATCH = range(11)
 
-#: The latest version of the state.
+#: The latest format version of the replicated state that this release supports.
 VERSION: Final = 3
 
 #: The node that lists the servers of the ensemble.
 CONFIG_NODE: Final = "/zookeeper/config"
 
-#: The request size in bytes at which the store's history is dropped immediately. The store
-#: otherwise keeps about a thousand overwritten values, which ZooKeeper's API cannot read.
+#: After a write request of at least this many bytes, the store's history is compacted immediately,
+#: to save memory. The store otherwise keeps about a thousand overwritten values, which ZooKeeper's
+#: API cannot read.
 LARGE_REQUEST: Final = 8 << 10
 
 _LENGTH: Final = 8
@@ -99,7 +101,10 @@ _NO_TTL_NODES: Final = Option.NO_TTL_NODES.value
 
 @define
 class _Writer:
-    """The origin of a write; `is_current` is false for an entry of version 1."""
+    """The times, client session and options with which a write request is applied.
+
+    `is_current` is false for a log entry that follows the rules of state format version 1.
+    """
 
     now: int
     wall: int
@@ -126,17 +131,18 @@ def _attempt(handler: Callable[..., object], *arguments: object) -> object:
 
 
 class ZookeeperReplica(FrontendReplica):
-    """The nodes, sessions and ACLs of one server.
+    """One server's replica of the znodes, sessions and ACLs.
 
     Attributes:
         zookeeper: The tree. Callers may only read or watch the tree.
         lists: The ACLs.
         responses: The cached responses to reads.
-        version: The version of the state.
+        version: The format version of the replicated state, from 1 to `VERSION`.
         passwords: The password of each open session.
         attached: A callback that receives a session ID and a server's name after the session has
             moved to that server.
-        ended: Called with the ID of a session that has ended or has lost its watches.
+        ended: Called with the ID of a session that has ended, or whose watches were lost because
+            the replica restored a snapshot.
         identities_of: Returns the identities of a session that is connected to this server.
     """
 
@@ -215,12 +221,15 @@ class ZookeeperReplica(FrontendReplica):
         return encode_result(applied.result)
 
     def _expire(self, now: int, wall: int = 0, limit: int | None = None) -> None:
-        """End the expired sessions, and delete up to `limit` empty containers and TTL nodes."""
+        """End the expired sessions, and delete empty containers and expired TTL znodes.
+
+        At most `limit` znodes are deleted; None means no limit.
+        """
         for session in self.zookeeper.tick(now, wall, limit=limit):
             self._forget(session)
 
     def _configure(self, now: int, ensemble: bytes, version: int = 2) -> None:
-        """Raise the version of the state to `version`, and publish the list of servers."""
+        """Upgrade the state format to `version`, and store `ensemble` in `/zookeeper/config`."""
         if version not in range(2, VERSION + 1):
             raise ValueError(version)
         if self.version == 1:
@@ -243,13 +252,13 @@ class ZookeeperReplica(FrontendReplica):
     # --- sessions
 
     def _open(self, now: int, timeout: int, password: bytes) -> tuple[int, int]:
-        """Begin a session; return its ID and its timeout."""
+        """Open a session; return its ID and its timeout in milliseconds."""
         session = self.zookeeper.open_session(timeout, now=now, limits=(timeout, timeout))
         self.passwords[session.id] = password
         return session.id, session.timeout
 
     def _attach(self, now: int, session: int, password: bytes, server: str) -> int:
-        """Move a session to a new connection, and return the session's timeout.
+        """Move a session to a new connection, and return the session's timeout in milliseconds.
 
         Return 0 if the session has expired or the password is wrong.
         """
@@ -281,9 +290,12 @@ class ZookeeperReplica(FrontendReplica):
         self.ended(session)
 
     def skip_to(self, index: int) -> None:
-        """Close all sessions, then skip to `index` as the base class does.
+        """Close all sessions, then advance past every zxid that a lost cluster has issued.
 
-        Session expiry is how ZooKeeper notifies clients that their watches are lost.
+        This method is called after disaster recovery, with an `index` above those zxids.
+
+        The sessions are closed because session expiry is the only way in which ZooKeeper's protocol
+        notifies clients that their watches are lost.
         """
         for session in tuple(self.passwords):
             self._close(self.store.clock - self.store.clock_offset, session)
@@ -301,7 +313,7 @@ class ZookeeperReplica(FrontendReplica):
         options: int,
         connected_at: int,
     ) -> list[tuple[int, int, bytes]]:
-        """Run a connection's requests in order; return the code, zxid and response of each."""
+        """Run a connection's write requests in order; return each error code, zxid and response."""
         if self.has_moved(session, connected_at):
             return [(Code.SESSION_MOVED, self.store.applied_index, b"")] * len(packets)
         quotas, allows_ttl = options & _ENFORCE_QUOTAS != 0, not options & _NO_TTL_NODES
@@ -321,9 +333,10 @@ class ZookeeperReplica(FrontendReplica):
         return results
 
     def _try_set(self, now: int, wall: int, request: bytes) -> tuple[int, int, bytes] | None:
-        """Run a `setData` that needs no permission check, and return its result.
+        """Try a fast path for a `setData` request; return its error code, zxid and response.
 
-        Return None, with nothing changed, if the request needs the general path.
+        Return None, with nothing changed, if `_run_packet` must handle the request, for example
+        because the znode has a non-default ACL.
         """
         fields = read_set_data(request) if len(request) < PACKET_SIZE_MAX else None
         if fields is None or not self.lists.is_default(fields[0]):
@@ -391,7 +404,7 @@ class ZookeeperReplica(FrontendReplica):
         return response
 
     def _transact(self, writer: _Writer, changes: list[Change]) -> list[bytes | ErrorResult]:
-        """Apply all changes or none; return the response to each."""
+        """Apply `changes` atomically; return the encoded response or the error for each change."""
         permits = Permits(
             self.lists,
             writer.identities,
@@ -423,7 +436,7 @@ class ZookeeperReplica(FrontendReplica):
     # --- data of an Apache ZooKeeper
 
     def _import(self, now: int, part: bytes) -> None:
-        """Buffer a part of an encoded tree.
+        """Buffer one chunk of an imported znode tree that `encode_tree` has serialised.
 
         An empty `part` ends the import, and replaces the state with the buffered tree.
         """

@@ -14,10 +14,11 @@ Key: TypeAlias = tuple[int, str]
 
 
 class ResponseCache:
-    """Responses that depend only on the replica's state, not on the client.
+    """A cache of encoded read responses that depend only on the replica, not on the client.
 
     Args:
-        store: The store with the tree. Each command that the store applies invalidates the cache.
+        store: The store that holds the znodes. Each command that the store applies invalidates the
+            cache.
     """
 
     __slots__ = ("_responses", "_size", "_state", "_zxid")

@@ -53,7 +53,7 @@ class Reader:
         return self._data[self._at - 1] != 0
 
     def buffer(self) -> bytes | None:
-        """Read a length-prefixed buffer, which may be None."""
+        """Read a length-prefixed buffer; return None if the length is negative (a null buffer)."""
         # This inlines `int` and `raw`, because every request contains several buffers.
         data, start = self._data, self._at + 4
         size = -1 if start > len(data) else _INT.unpack_from(data, start - 4)[0]
@@ -73,7 +73,7 @@ class Reader:
         return self._data[start:end]
 
     def skip(self, expected: bytes) -> Any:
-        """Read `expected` if the unread data begins with those bytes; return whether it does."""
+        """Skip the bytes `expected` if they come next, and return whether they were skipped."""
         is_next = self._data.startswith(expected, self._at)
         if is_next:
             self._at += len(expected)

@@ -35,7 +35,7 @@ from shoal.zookeeper.wire.jute import (
 
 
 class Op(IntEnum):
-    """The kinds of requests."""
+    """The opcodes of ZooKeeper requests."""
 
     CLOSE_SESSION = -11
     CREATE = 1
@@ -73,11 +73,11 @@ REQUEST_SIZE_LIMIT: Final = 56 << 20
 
 CREATES: Final = frozenset({Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL})
 
-#: Requests that go through the log.
+#: The opcodes of write requests, which are replicated through the Raft log.
 CHANGES: Final = CREATES | {Op.DELETE, Op.SET_DATA, Op.SET_ACL, Op.MULTI}
 
 
-#: Reads of one node, which treat an invalid path as a missing node.
+#: The opcodes of requests that read one znode. These requests report an invalid path as NoNode.
 NODE_READS: Final = frozenset(
     {Op.EXISTS, Op.GET_DATA, Op.GET_CHILDREN, Op.GET_CHILDREN2, Op.GET_ACL}
 )
@@ -172,14 +172,14 @@ def read_parts(reader: Reader) -> Iterator[int]:
 
 
 def pack_result(op: int, result: Result) -> bytes:
-    """Return the response to a request that changed a node."""
+    """Encode the response body for a successful request that changed or checked a znode."""
     if isinstance(result, CreateResult):
         return pack_text(result.path) + (b"" if op == Op.CREATE else pack_stat(result.stat))
     return pack_stat(result.stat) if isinstance(result, SetDataResult) else b""
 
 
 def pack_part(op: int, answer: bytes | ErrorResult) -> bytes:
-    """Return one response of a multi, with its header."""
+    """Encode the result of one operation in a `multi` response, including its header."""
     if isinstance(answer, ErrorResult):
         code = pack_int(answer.code)
         return pack_int(-1) + b"\0" + code + code
