@@ -19,7 +19,7 @@ def test_a_package_lists_and_has_all_its_names_and_modules(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", PACKAGES)
-def test_a_module_that_lacks_something_says_what(
+def test_a_module_with_a_missing_dependency_names_it(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def load(module: str) -> None:

@@ -564,7 +564,7 @@ def test_all_simulators_write_one_format() -> None:
     assert len(copies) == 1
 
 
-def test_the_kernel_is_what_stands_between_the_marks() -> None:
+def test_the_kernel_is_the_text_between_the_markers() -> None:
     source = f"a = 1\n{KERNEL_BEGIN}\nb = 2\nc = 3\n{KERNEL_END}\nd = 4\n"
 
     assert kernel(source) == "\nb = 2\nc = 3"

@@ -102,7 +102,7 @@ class Happened:
 
 
 @pytest.mark.parametrize("package", ["raft", "memberlist", "serfevents"])
-def test_fields_become_what_json_has(package: str) -> None:
+def test_fields_are_converted_to_json_types(package: str) -> None:
     plain = __import__(f"{package}.testing.tracer", fromlist=["plain"]).plain
     happened = Happened(
         Member("n1", 2),

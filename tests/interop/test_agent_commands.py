@@ -282,7 +282,7 @@ def test_a_query_is_acknowledged_and_answered(one: Agent) -> None:
     assert found["Responses"] == {"one": "one p\n", "two": "two p\n"}
 
 
-def test_a_query_in_words(one: Agent) -> None:
+def test_a_query_prints_its_text_output(one: Agent) -> None:
     said = output(one.cli("query", "-node=two", "-timeout=2s", "load"))
 
     assert said.splitlines() == [
@@ -416,7 +416,7 @@ def test_invalid_keys_are_rejected(start: Start) -> None:
     assert "Requested key is not in the keyring" in unknown.stdout
 
 
-def test_without_encryption_there_are_no_keys(one: Agent) -> None:
+def test_key_commands_fail_without_encryption(one: Agent) -> None:
     listed = one.cli("keys", "-list")
     installed = one.cli("keys", f"-install={base64.b64encode(NEW_KEY).decode()}")
 

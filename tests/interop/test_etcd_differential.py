@@ -271,7 +271,7 @@ def test_every_watch_receives_the_same_responses_as_from_etcd(
     assert actual == expected
 
 
-def test_a_watch_of_an_empty_range_is_refused_in_etcds_words(etcd: servers.Etcd) -> None:
+def test_a_watch_of_an_empty_range_is_rejected_with_etcds_error_text(etcd: servers.Etcd) -> None:
     request = WatchCreateRequest(b"b", b"a")
     stream = Etcd().watch()
 

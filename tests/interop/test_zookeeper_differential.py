@@ -428,7 +428,7 @@ def tidy(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ZooKeeper]:
     server.kill()
 
 
-def test_containers_and_nodes_with_a_time_to_live_go_as_zookeepers(tidy: ZooKeeper) -> None:
+def test_containers_and_ttl_nodes_expire_as_in_zookeeper(tidy: ZooKeeper) -> None:
     with tidy.client() as client, closing(Pair(tidy, client)) as pair:
         ours, real = pair.sessions[0]
         watch = ("add watch", ("/", AddWatchMode.PERSISTENT_RECURSIVE))

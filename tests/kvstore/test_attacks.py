@@ -92,7 +92,7 @@ def test_an_entry_with_an_impossible_time_stops_no_replica(now: int) -> None:
         encode_command(Noop(), now=now)
 
 
-def test_the_last_time_there_is_ends_what_is_due_and_nothing_breaks() -> None:
+def test_the_maximum_time_expires_due_items_without_overflow() -> None:
     store = made(SessionOpen("s", 1000), Put("a", ttl=2**62), now=0)
 
     ended = store.apply(Tick(), now=TIME_MAX)
@@ -422,7 +422,7 @@ def test_a_list_without_the_list_permission_is_refused_immediately(query: Any) -
     assert waiting is None
 
 
-def test_a_query_of_what_may_be_read_waits() -> None:
+def test_a_permitted_blocking_query_waits() -> None:
     store = guarded()
     hub = Watches(store)
 
@@ -505,7 +505,7 @@ def test_a_value_that_a_snapshot_cannot_encode_is_rejected(build: Any) -> None:
 
 
 @pytest.mark.parametrize("id_", ["web-1", "0" * 17, "F" * 16])
-def test_sessions_of_other_programs_are_no_leases_of_etcd(id_: str) -> None:
+def test_sessions_of_other_programs_are_not_etcd_leases(id_: str) -> None:
     store = Store()
     etcd = Etcd(store)
     for session in (id_, "other"):

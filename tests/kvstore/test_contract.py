@@ -138,7 +138,7 @@ def test_c8_a_replica_restored_anywhere_continues_the_same(log: list[LogEntry], 
 
 @pytest.mark.slow
 @given(kv.logs(min_size=10))
-def test_c8_what_is_local_changes_no_answer(log: list[LogEntry]) -> None:
+def test_c8_local_state_changes_no_result(log: list[LogEntry]) -> None:
     plain, busy = Store(), Store()
     hub = Watches(busy)
     watch = hub.watch(WatchSpec(prefix=""), 0.0)
@@ -263,7 +263,7 @@ def test_a_refusal_after_the_end_of_a_lock_delay_changes_nothing_else() -> None:
 
 @pytest.mark.slow
 @given(kv.logs(min_size=10))
-def test_c15_what_is_kept_is_bounded(log: list[LogEntry]) -> None:
+def test_c15_retained_state_is_bounded(log: list[LogEntry]) -> None:
     store = Store(Config(history_changes=5))
     run(store, log)
 

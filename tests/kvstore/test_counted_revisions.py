@@ -119,7 +119,7 @@ def test_a_transaction_that_undoes_its_own_write_still_consumes_a_revision() -> 
     assert last.entry.mod_revision == store.revision == 3
 
 
-def test_names_made_of_the_revision_do_not_come_again() -> None:
+def test_names_derived_from_the_revision_are_not_reused() -> None:
     store = Store(COUNTED)
     names = [done(store, Create("q/", sequence="revision"), PutOk).key for _ in range(3)]
     assert names == [f"q/{number:020d}" for number in (2, 3, 4)]

@@ -201,7 +201,7 @@ def test_a_quota_of_the_whole_store_does_not_count_them() -> None:
     refused(store, Put(f"{HIDDEN}n4"), QuotaExceeded)
 
 
-def test_a_check_of_the_whole_store_does_not_look_at_them() -> None:
+def test_a_check_of_the_whole_store_ignores_hidden_keys() -> None:
     store = made(Put(f"{HIDDEN}n1"))
 
     absent = Txn(when=(Check(prefix="", operand=False),))

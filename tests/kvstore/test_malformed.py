@@ -209,7 +209,7 @@ def test_a_malformed_command_is_also_refused_in_a_transaction(command: Operation
 
 @pytest.mark.slow
 @pytest.mark.parametrize("check", CHECKS, ids=short)
-def test_a_check_of_a_wrong_type_is_refused_where_it_stands(check: Check) -> None:
+def test_a_check_of_a_wrong_type_is_rejected_with_its_position(check: Check) -> None:
     store = seed()
 
     for wrong in wrong_of(check):
@@ -279,7 +279,7 @@ ENDS: Final[tuple[Any, ...]] = (
 
 @pytest.mark.slow
 @pytest.mark.parametrize("command", COMMANDS, ids=short)
-def test_the_ends_of_what_can_be_are_done_or_refused_and_outlive_a_snapshot(
+def test_extreme_values_are_applied_or_rejected_and_survive_a_snapshot(
     command: Command,
 ) -> None:
     hints = get_type_hints(type(command))

@@ -47,7 +47,7 @@ def test_results_provide_entries() -> None:
     assert ranged.keys == ("a", "b")
 
 
-def test_answers_of_two_replicas_are_equal_whatever_is_local() -> None:
+def test_results_of_two_replicas_are_equal_regardless_of_local_state() -> None:
     pairs: list[tuple[Any, Any]] = [
         (PutOk(one, one, True), PutOk(elsewhere(one), elsewhere(one), True))
         for one in (RECORD, BOUND)

@@ -154,14 +154,14 @@ def test_an_argument_of_a_wrong_type_raises(misuse: Callable[[Any], object]) -> 
         lambda store: store.keys("a", after=5),
     ],
 )
-def test_a_selection_that_is_none_raises(misuse: Callable[[Any], object]) -> None:
+def test_an_invalid_selection_raises(misuse: Callable[[Any], object]) -> None:
     store = made(Put("a"), Put("b"))
 
     with pytest.raises(ValueError, match=r"must be|is missing"):
         misuse(store)
 
 
-def test_a_stale_index_reports_what_it_had_to_be_above() -> None:
+def test_a_stale_index_error_reports_the_applied_index() -> None:
     store = made(Noop(), Noop())
 
     with pytest.raises(StaleIndex) as caught:

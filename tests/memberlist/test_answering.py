@@ -41,7 +41,7 @@ from tests.memberlist.vocabulary import (
 # --- answering -------------------------------------------------------------------------------
 
 
-def test_a_ping_is_answered_with_its_number_to_where_it_says() -> None:
+def test_a_ping_is_acked_with_its_sequence_number_at_its_reply_address() -> None:
     a = prober()
     elsewhere = Ping(7, "a", ("10.9.9.9", 1234), "b")
 
@@ -113,7 +113,7 @@ def test_a_helper_pings_under_its_own_number_and_hands_the_answer_back() -> None
     assert a.stats.indirect_pings == 1
 
 
-def test_a_helper_without_an_answer_says_nack_in_time() -> None:
+def test_a_helper_without_an_ack_sends_a_nack_in_time() -> None:
     a = idle()
     relayed(a, indirect_ping(77, "c"))
 

@@ -44,7 +44,7 @@ def test_a_seed_is_a_host_and_a_port(where: Any) -> None:
     "where",
     [("", 1), ("a", 0), ("a", 65536), ("a", -1), ("a", "1"), (b"a", 1), (None, 1), "ab", "a:1", ()],
 )
-def test_anything_else_is_no_seed(where: Any) -> None:
+def test_any_other_seed_type_is_rejected(where: Any) -> None:
     with pytest.raises(ValueError, match=r"expected an address .*parse_address"):
         check_seed(where)
 
@@ -177,6 +177,6 @@ def test_a_configuration_names_the_knob(wrong: dict[str, Any]) -> None:
         Config(**wrong)
 
 
-def test_one_key_is_no_list_of_keys() -> None:
+def test_a_single_key_is_not_accepted_as_a_list_of_keys() -> None:
     with pytest.raises(TypeError, match="keys must be a list of keys, not bytes"):
         Keyring(bytes(16))  # type: ignore[arg-type] # that is the point

@@ -282,7 +282,7 @@ def test_a_time_in_another_unit_is_refused_before_it_stops_all_timers(now: float
 
 
 @pytest.mark.parametrize("now", [9e11, 1e9, 0, -1e12])
-def test_at_every_time_that_is_taken_each_wake_up_leads_further(now: float) -> None:
+def test_each_timeout_advances_the_deadline_at_any_accepted_time(now: float) -> None:
     a = machine("a", knows="b", now=now, probe_interval=0.002, probe_timeout=0.001)
     a.broadcast(b"hello", now)
 

@@ -251,7 +251,7 @@ def test_superseded_broadcasts_take_no_lasting_memory() -> None:
     assert take(waiting) == [b"news 999", b"other"]
 
 
-def test_an_emptied_queue_keeps_no_room_for_what_it_had() -> None:
+def test_an_emptied_queue_releases_its_memory() -> None:
     """After a join every member of the cluster has waited there."""
     queue = BroadcastQueue()
     empty = getsizeof(queue._keyed)

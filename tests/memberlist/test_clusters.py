@@ -242,7 +242,7 @@ def test_clusters_of_other_labels_do_not_mix(ours: Any, theirs: Any) -> None:
     assert [event.reason for event in wire.heard("a", PacketRejected)] == ["label"]
 
 
-def test_a_label_and_a_key_together_are_no_obstacle() -> None:
+def test_a_label_works_together_with_encryption() -> None:
     options = {name: {"keyring": Keyring([KEY])} for name in "abc"}
 
     wire = cluster("a", "b", "c", label=b"dc1", compression=True, options=options)

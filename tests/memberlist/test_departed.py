@@ -96,7 +96,7 @@ def test_an_older_death_does_not_end_a_suspicion() -> None:
     assert [at for at, _ in peace(a, 30.0)] == [25.0]
 
 
-def test_a_second_death_says_nothing() -> None:
+def test_a_second_dead_message_is_ignored() -> None:
     a = listener()
     hears(a, *killed("c", by="b"), now=1.0)
     tell_all(a, 1.0)

@@ -67,7 +67,7 @@ def test_the_first_probe_comes_at_a_random_part_of_the_period() -> None:
     assert min(firsts) < 0.2 < 0.8 < max(firsts)
 
 
-def test_one_probe_goes_out_each_period_whatever_the_answers_take() -> None:
+def test_one_probe_is_sent_each_period_regardless_of_ack_latency() -> None:
     a = prober()
     times = []
     for delay in (0.0, 0.3, 0.49, 0.0):
@@ -363,7 +363,7 @@ def test_without_the_buddy_system_a_suspect_gets_a_plain_ping() -> None:
     assert probe.packet == sent("c", ping(probe.sequence, "c", by="a"))
 
 
-def test_where_names_leave_no_room_the_ping_is_what_counts() -> None:
+def test_a_ping_is_sent_alone_when_names_leave_no_room() -> None:
     name = "c" * 220
     a = machine("a", knows=[node(name)], datagram_size=512, meta_size_max=64)
     hears(a, suspect(name, 1, by="b"), now=0.0)

@@ -392,7 +392,7 @@ def test_higher_priorities_go_first() -> None:
     assert news(a, 0.0) == (User(b"9"), User(b"4"), User(b"0"))
 
 
-def test_a_priority_that_has_nothing_left_to_say_makes_room_for_the_others() -> None:
+def test_an_empty_priority_leaves_room_for_the_others() -> None:
     a = machine("a", knows="b", retransmit_mult=1)
     a.broadcast(b"urgent", 0.0, priority=9)
     assert news(a, 0.0) == (User(b"urgent"),)

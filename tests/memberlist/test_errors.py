@@ -24,7 +24,7 @@ def test_a_decode_error_has_a_stable_reason_and_perhaps_a_detail() -> None:
     assert str(DecodeError("too-large", "9 bytes")) == "too-large: 9 bytes"
 
 
-def test_refusals_carry_what_they_are_about() -> None:
+def test_errors_carry_their_details() -> None:
     unknown, large, full = UnknownMember("go1"), PayloadTooLarge(9, 8), QueueFull("events", 7)
 
     assert (unknown.name, str(unknown)) == (

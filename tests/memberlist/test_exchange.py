@@ -147,7 +147,9 @@ def test_a_stream_that_ends_before_the_answer_fails_its_seed() -> None:
         (stream_bytes(UserMessage(b"x")), "unexpected-message", "UserMessage"),
     ],
 )
-def test_an_answer_that_is_no_state_fails_the_seed(answer: bytes, reason: str, detail: str) -> None:
+def test_a_response_that_is_not_a_state_fails_the_seed(
+    answer: bytes, reason: str, detail: str
+) -> None:
     a, (stream,) = joining("b")
     a.stream_opened(stream, 0.1)
     drain(a)
@@ -372,7 +374,7 @@ def test_a_push_pull_goes_to_a_member_that_just_acked_a_probe() -> None:
     assert {to for _, to in openings(a, 60.0, silent="c")} == {address("b")}
 
 
-def test_a_push_pull_of_the_period_is_no_join() -> None:
+def test_a_periodic_push_pull_is_not_a_join() -> None:
     a = machine("a", knows="b", push_pull_interval=30.0, stream_timeout=100.0)
     assert len(openings(a, 31.0)) == 1
     a.stream_opened(2, 31.0)

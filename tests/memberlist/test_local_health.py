@@ -80,7 +80,7 @@ def test_each_missed_nack_worsens_local_health(nacks: int, missed: int) -> None:
     assert a.stats.nacks_missed == missed
 
 
-def test_a_helper_counts_once_however_often_it_says_nack() -> None:
+def test_repeated_nacks_from_one_helper_count_once() -> None:
     a, probe = probing("c")
     helpers = helpers_of(timeline(a, probe.at + 0.5))
     for _ in range(3):
@@ -92,7 +92,7 @@ def test_a_helper_counts_once_however_often_it_says_nack() -> None:
 
 
 @pytest.mark.parametrize("knows", ["c", [node("b", versions=WITHOUT_NACK), node("c")]])
-def test_without_helpers_that_could_say_nack_a_failed_probe_counts_as_one(knows: Any) -> None:
+def test_without_nack_capable_helpers_a_failed_probe_adds_one(knows: Any) -> None:
     a, probe = probing("c", knows=knows)
 
     assert of(HealthChanged, run(a, probe.at + 1.0)) == [HealthChanged(1, 0, "probe-failed")]
@@ -129,7 +129,7 @@ def test_an_overrunning_probe_makes_ticks_be_skipped_not_queued() -> None:
     assert next_probe(a).at == pytest.approx(probe.at + 3.0)
 
 
-def test_the_score_stays_where_it_is_when_all_helpers_say_nack() -> None:
+def test_the_score_is_unchanged_when_all_helpers_send_a_nack() -> None:
     a = unhealthy(1)
     probe = next_probe(a)
     for helper in helpers_of(timeline(a, probe.at + 0.5)):

@@ -66,7 +66,7 @@ def first_numbers(*names: str, seed: int) -> set[tuple[float | None, int]]:
 
 
 @pytest.mark.slow
-def test_members_of_one_seed_still_go_their_own_ways_and_the_same_ones_each_time() -> None:
+def test_members_with_one_seed_have_distinct_reproducible_random_streams() -> None:
     names = [f"n{number}" for number in range(20)]
 
     assert len(first_numbers(*names, seed=1)) == 20
@@ -116,14 +116,14 @@ def test_fifty_members_of_one_seed_agree_as_soon_as_others() -> None:
         ({"rng": 1}, TypeError, r"rng must be a random.Random, not int"),
     ],
 )
-def test_a_wrong_argument_is_named_and_what_to_do_is_said(
+def test_an_argument_error_names_the_argument_and_the_remedy(
     changes: dict[str, Any], error: type[Exception], says: str
 ) -> None:
     with pytest.raises(error, match=says):
         make(**changes)
 
 
-def test_the_callers_source_of_chance_is_drawn_from_once_and_not_by_a_refusal() -> None:
+def test_the_callers_rng_is_used_once_and_not_on_an_error() -> None:
     rng, other = random.Random(1), random.Random(1)
 
     with pytest.raises(PayloadTooLarge):
@@ -145,7 +145,9 @@ def test_the_callers_source_of_chance_is_drawn_from_once_and_not_by_a_refusal() 
         ([], ValueError, "seeds is empty"),
     ],
 )
-def test_wrong_seeds_are_refused_in_words(seeds: Any, error: type[Exception], says: str) -> None:
+def test_invalid_seeds_are_rejected_with_a_message(
+    seeds: Any, error: type[Exception], says: str
+) -> None:
     with pytest.raises(error, match=says):
         make().join(seeds, 0.0)
 
@@ -267,7 +269,7 @@ def test_a_ping_for_another_name_is_not_answered() -> None:
     ]
 
 
-def test_a_ping_for_anybody_is_answered_where_it_came_from() -> None:
+def test_a_ping_without_a_name_is_acked_at_its_source() -> None:
     a = machine("a")
 
     deliver(a, Ping(5, ""), source=("192.0.2.7", 1234), now=0.0)
@@ -301,7 +303,7 @@ def test_unexpected_acks_and_nacks_are_ignored() -> None:
         (b"\xf4\x03dc1\x08x", "label"),
     ],
 )
-def test_a_packet_that_is_none_is_rejected_with_its_reason(data: bytes, reason: str) -> None:
+def test_an_invalid_packet_is_rejected_with_its_reason(data: bytes, reason: str) -> None:
     a = machine("a")
 
     a.receive_datagram(data, address("b"), 1.0)

@@ -310,7 +310,7 @@ def test_sampling_a_small_table_finds_every_eligible_member(start: int) -> None:
     assert names(members.sample(2)) == ["e"]
 
 
-def test_in_a_large_table_a_sample_costs_few_looks() -> None:
+def test_sampling_a_large_table_takes_few_lookups() -> None:
     members = table(*(f"n{number}" for number in range(2, 1000)))
     looks: list[Node] = []
     for number in range(2, 1000, 3):
@@ -423,7 +423,7 @@ TestTableAgainstModel = TableAgainstModel.TestCase
 TestTableAgainstModel.settings = settings(stateful_step_count=40)
 
 
-def test_members_of_one_roster_go_their_own_ways() -> None:
+def test_tables_that_share_a_roster_change_independently() -> None:
     roster = Roster([node("b"), node("c")])
     one, other = (MemberTable(node("a"), roster, random.Random(seed)) for seed in (1, 2))
 

@@ -64,7 +64,7 @@ def test_a_new_member_joins_and_is_passed_on() -> None:
     assert news(a, 1.0) == (alive("e", 1),)
 
 
-def test_the_same_alive_again_says_nothing() -> None:
+def test_a_repeated_alive_message_is_ignored() -> None:
     a = listener()
     hears(a, alive("b", 2, meta=b"x"), now=1.0)
     tell_all(a, 1.0)
@@ -237,7 +237,7 @@ def test_a_refutation_with_changed_fields_is_also_an_update() -> None:
     ]
 
 
-def test_an_alive_of_the_suspected_incarnation_is_no_refutation() -> None:
+def test_an_alive_message_at_the_suspected_incarnation_does_not_refute() -> None:
     a = listener()
     hears(a, suspect("c", 3, by="b"), now=1.0)
 
@@ -281,7 +281,7 @@ def test_a_newer_suspicion_carries_its_incarnation() -> None:
     assert event.node == node("c", 7, SUSPECT)
 
 
-def test_the_same_suspicion_again_says_nothing() -> None:
+def test_a_repeated_suspicion_is_ignored() -> None:
     a = listener()
     hears(a, suspect("c", by="b"), now=1.0)
     tell_all(a, 1.0)

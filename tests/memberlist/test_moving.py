@@ -238,7 +238,7 @@ def test_with_a_reclaim_time_the_dead_come_back_from_elsewhere_after_it() -> Non
     assert hears(a, back, source=ELSEWHERE, now=11.0) == [MemberJoined(back)]
 
 
-def test_a_member_that_was_forgotten_meanwhile_is_no_ones_claim() -> None:
+def test_a_claim_about_a_member_that_was_reaped_meanwhile_is_dropped() -> None:
     a = settled(gossip_to_the_dead_time=0.5)
     hears(a, *killed("c", 5, by="b"), now=1.0)
     tell_all(a, 1.0)
@@ -266,7 +266,7 @@ def test_an_address_that_is_not_allowed_is_refused_when_it_would_move() -> None:
     assert timeline(a, 2.0)[1:] == [(2.0, NodeRefused(moved, "address-not-allowed"))]
 
 
-def test_claims_are_checked_whatever_the_callers_clock_counts_from() -> None:
+def test_claims_are_checked_for_any_clock_origin() -> None:
     a = settled(now=-1000.0)
 
     asks(a, alive("c", 6, at=ELSEWHERE), now=-999.0)

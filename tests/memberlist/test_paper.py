@@ -108,7 +108,7 @@ def test_a_helper_pings_and_forwards_the_ack() -> None:
 @pytest.mark.parametrize(
     ("answers", "suspected"), [("direct", 0), ("indirect", 0), ("nobody", 1), ("late", 1)]
 )
-def test_at_the_end_of_the_period_any_ack_will_do(answers: str, suspected: int) -> None:
+def test_any_ack_before_the_end_of_the_period_counts(answers: str, suspected: int) -> None:
     """SWIM 3.1: "checks if it has received any acks, directly from Mj or indirectly"."""
     a = machine("a", knows="bcd")
     probe = next_probe(a)
@@ -327,7 +327,7 @@ def test_each_missed_nack_is_a_sign_of_bad_health(nacks: int) -> None:
     assert a.health == 2 - nacks
 
 
-def test_a_helper_says_nack_at_80_percent_of_the_timeout() -> None:
+def test_a_helper_sends_a_nack_at_80_percent_of_the_timeout() -> None:
     """Lifeguard, footnote 5."""
     h = machine("h", knows="ac")
     hears(h, indirect_ping(77, "c", by="a"), source="a", now=1.0)

@@ -284,7 +284,7 @@ def test_a_merge_adds_only_live_members() -> None:
     ]
 
 
-def test_a_merge_brings_what_is_newer_and_nothing_else() -> None:
+def test_a_merge_applies_only_newer_records() -> None:
     a = listener(knows=[node("b", 5), node("c", 5)])
 
     assert merged(a, node("b", 5), node("c", 4, meta=b"old"), node("b", 6, meta=b"x")) == [
@@ -320,7 +320,7 @@ def test_a_leaving_member_does_not_refute_by_merge() -> None:
     assert merged(a, node("a", 3, DEAD), node("a", 3)) == []
 
 
-def test_the_same_state_again_says_nothing() -> None:
+def test_merging_the_same_state_again_changes_nothing() -> None:
     a = listener()
     state = (node("b", 2, meta=b"x"), node("e", 1))
     assert len(merged(a, *state)) == 2

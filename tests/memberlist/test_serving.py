@@ -300,7 +300,7 @@ def test_data_after_the_message_is_ignored() -> None:
 # --- layers ----------------------------------------------------------------------------------
 
 
-def test_the_opening_side_says_the_label_and_the_answer_does_not() -> None:
+def test_only_the_opening_side_sends_the_label() -> None:
     a, (stream,) = joining("b", label=b"dc1")
     a.stream_opened(stream, 0.1)
     accepts(a, "c", now=0.1)

@@ -86,7 +86,7 @@ def test_a_reliable_message_whose_stream_never_ends_fails_at_the_timeout() -> No
         (bytes([200]), "unknown-type"),
     ],
 )
-def test_a_reliable_message_that_the_peer_objects_to_fails_with_its_words(
+def test_a_reliable_message_that_the_peer_rejects_fails_with_the_peers_error(
     answer: bytes, reason: str
 ) -> None:
     a = machine("a", knows="b")

@@ -136,7 +136,7 @@ def test_the_timeout_starts_at_the_maximum() -> None:
     assert suspicion().deadline == 130.0
 
 
-def test_each_new_voice_brings_the_deadline_nearer() -> None:
+def test_each_new_confirmation_shortens_the_timeout() -> None:
     running = suspicion()
 
     deadlines = []

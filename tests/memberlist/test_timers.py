@@ -83,7 +83,7 @@ def test_a_timer_set_by_an_action_fires_in_the_same_pass_only_if_it_is_due() -> 
     assert timers.next() == 1.5
 
 
-def test_a_cancelled_timer_never_fires_and_is_no_deadline() -> None:
+def test_a_cancelled_timer_never_fires_and_sets_no_deadline() -> None:
     timers = Timers()
     first = timers.arm(1.0, note, "first")
     second = timers.arm(2.0, note, "second")
@@ -108,7 +108,7 @@ def test_a_cancelled_timer_behind_one_that_fires_is_skipped() -> None:
     assert len(timers) == 0
 
 
-def test_cancelling_none_twice_or_too_late_is_no_mistake() -> None:
+def test_cancelling_none_twice_or_too_late_is_harmless() -> None:
     timers = Timers()
     fired, kept = timers.arm(1.0, note, "fired"), timers.arm(2.0, note, "kept")
     fire(timers, 1.0)

@@ -33,7 +33,7 @@ def application(*three: int) -> bytes:
         ([(1, 5, 6)], [(1, 5, 5)], False),
     ],
 )
-def test_members_live_together_if_all_speak_what_all_understand(
+def test_members_are_compatible_if_all_support_every_version_in_use(
     make: object, ours: list[tuple[int, ...]], theirs: list[tuple[int, ...]], fits: bool
 ) -> None:
     """Upstream's `TestMemberlist_VerifyProtocol`, each pair both ways."""
@@ -44,7 +44,7 @@ def test_members_live_together_if_all_speak_what_all_understand(
     assert (verify_protocol(others + mine, others + mine) is None) == fits
 
 
-def test_the_dead_have_no_say_but_must_fit() -> None:
+def test_dead_members_do_not_constrain_versions_but_must_be_compatible() -> None:
     alive, dead = protocol(1, 5, 2), protocol(4, 4, 4)
 
     assert verify_protocol([alive], [alive, dead]) is None
@@ -61,7 +61,7 @@ def test_application_versions_are_distinguished_from_the_protocol_s() -> None:
     )
 
 
-def test_missing_versions_have_no_say() -> None:
+def test_missing_versions_impose_no_constraint() -> None:
     assert verify_protocol([b""], [b""]) is None
     assert verify_protocol([b"", protocol(1, 5, 2)], [b"", protocol(1, 5, 2)]) is None
     assert verify_protocol([b"", protocol(1, 1, 1)], [b"", protocol(1, 5, 2)]) is not None

@@ -84,7 +84,7 @@ RIGHT = History(
 )
 
 
-def test_nothing_is_wrong_with_what_a_correct_store_shows() -> None:
+def test_a_correct_history_has_no_violations() -> None:
     assert judge(RIGHT) == []
 
 

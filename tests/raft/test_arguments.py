@@ -199,7 +199,7 @@ def test_whole_seconds_are_times_too() -> None:
     assert 7 <= due <= 8
 
 
-def test_a_server_reads_as_what_it_does() -> None:
+def test_repr_shows_the_servers_role() -> None:
     servers = Servers(*THREE)
     servers.elect("a")
 
@@ -263,7 +263,7 @@ def test_servers_with_equal_seeds_elect_a_leader(seed: int) -> None:
     assert cluster.run_until(lambda: cluster.leader not in (None, leader), 10.0)
 
 
-def test_one_number_is_drawn_of_the_callers_stream_and_none_for_what_is_refused() -> None:
+def test_the_callers_rng_is_used_once_and_not_on_an_error() -> None:
     rng, other = Random(1), Random(1)
     with pytest.raises(TypeError):
         fresh(rng=rng, stored=None)

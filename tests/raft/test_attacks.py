@@ -105,7 +105,7 @@ def test_a_message_of_a_later_term_wakes_a_sleeping_follower() -> None:
     assert server.next_timeout() is not None
 
 
-def test_no_term_is_beyond_what_can_be_written() -> None:
+def test_a_term_above_the_encodable_maximum_is_rejected() -> None:
     server = machine()
 
     server.receive(Heartbeat("a", "b", TERM_MAX + 1), 0.0)
@@ -208,7 +208,7 @@ def test_a_configuration_without_voters_is_not_taken() -> None:
     assert server.last_index == 1
 
 
-def test_a_snapshot_of_an_earlier_term_than_what_is_committed_is_not_taken() -> None:
+def test_a_snapshot_with_a_term_below_the_committed_term_is_rejected() -> None:
     server = compacted()
 
     server.receive(install_snapshot(12, 2, 3), 0.0)
@@ -216,7 +216,7 @@ def test_a_snapshot_of_an_earlier_term_than_what_is_committed_is_not_taken() -> 
     assert rejections(server) == ["unsound snapshot"]
 
 
-def test_a_snapshot_after_which_no_entry_can_stand_is_not_taken() -> None:
+def test_a_snapshot_that_leaves_no_room_for_another_entry_is_rejected() -> None:
     server = machine()
     drain(server)
 
@@ -250,7 +250,7 @@ def test_only_the_leader_answers_reads() -> None:
         ("step_down", []),
     ],
 )
-def test_a_time_that_is_no_number_is_refused(method: str, arguments: list[Any]) -> None:
+def test_an_invalid_time_is_rejected(method: str, arguments: list[Any]) -> None:
     servers = Servers("a", config=Config())
     server = servers.elect("a")
     before = server.status()

@@ -197,7 +197,7 @@ def test_a_refusal_names_the_type_of_a_field_and_never_its_value(encoded: bytes)
     "decoding", [decode, decode_batch, decode_entries, Configuration.decode, Sessions.restore]
 )
 @pytest.mark.parametrize("claim", ["9f", "dc0040", "dc0400", "dd7fffffff"])
-def test_little_is_reserved_for_what_a_header_only_claims(
+def test_a_claimed_length_allocates_little_memory(
     decoding: Callable[[bytes], object], claim: str
 ) -> None:
     def work() -> None:

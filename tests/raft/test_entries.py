@@ -12,7 +12,7 @@ CHANGE = Entry(2, 4, b"why", EntryKind.CONFIGURATION, voters("a"))
 MIXED = (Entry(1, 1, b"x"), Entry(1, 2, b"yy"), NO_OP, CHANGE, Entry(2, 5, b"zzz"))
 
 
-def test_entries_made_of_single_ones_are_those_again() -> None:
+def test_a_batch_built_from_single_entries_yields_them_again() -> None:
     made = Entries.of(MIXED)
 
     assert tuple(made) == MIXED
@@ -40,7 +40,7 @@ def test_the_size_counts_payloads_and_configurations() -> None:
 
 @pytest.mark.parametrize("first", range(1, 6))
 @pytest.mark.parametrize("count", range(1, 6))
-def test_a_part_is_what_single_entries_say(first: int, count: int) -> None:
+def test_a_slice_matches_the_individual_entries(first: int, count: int) -> None:
     last = min(first + count - 1, 5)
     whole = Entries.of(MIXED)
 
@@ -53,7 +53,7 @@ def test_a_part_is_what_single_entries_say(first: int, count: int) -> None:
     ]
 
 
-def test_the_whole_is_no_copy() -> None:
+def test_a_full_slice_is_not_copied() -> None:
     whole = Entries.of(MIXED)
 
     assert whole.between(1, 5) is whole
@@ -81,14 +81,14 @@ def test_entries_with_gaps_or_falling_terms_are_refused(wrong: list[Entry]) -> N
         Entries.of(wrong)
 
 
-def test_entries_are_compared_by_what_they_say() -> None:
+def test_entries_are_compared_by_value() -> None:
     assert entries(1, 2) == entries(1, 2)
     assert entries(1, 2) != entries(1, 2, first=2)
     assert entries(1) != NO_ENTRIES
     assert entries(1) != (Entry(1, 1),)
 
 
-def test_entries_print_where_they_stand() -> None:
+def test_repr_of_entries_shows_their_position() -> None:
     assert repr(entries(1, 1, 2)) == "<Entries 1/1 1/2 2/3>"
     assert repr(entries(*[1] * 9)).endswith(" ...>")
 

@@ -48,7 +48,7 @@ def test_an_append_without_entries_is_a_probe() -> None:
     assert AppendEntries("a", "b", 1, 2, 1).entries is NO_ENTRIES
 
 
-def test_outputs_are_compared_by_what_they_say() -> None:
+def test_outputs_are_compared_by_value() -> None:
     message = TimeoutNow("a", "b", 1)
     assert SendMessage(message) == SendMessage(TimeoutNow("a", "b", 1))
     assert SendMessage(message).to == "a"

@@ -72,7 +72,7 @@ def test_a_learner_that_never_keeps_up_is_too_slow_permanently() -> None:
     assert catch_up.rounds == 3
 
 
-def test_ten_rounds_are_what_a_learner_has() -> None:
+def test_a_learner_gets_ten_rounds() -> None:
     catch_up = CatchUp("n2", TIMEOUT)
     at = 0
     while catch_up.observe(status(10 * at, 10 * at + 10), 2.0 * at) is Readiness.CATCHING_UP:

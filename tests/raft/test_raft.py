@@ -171,7 +171,7 @@ def test_compaction_at_the_applied_index_keeps_the_entries_that_are_still_queued
     assert [e.index for o in of(EntriesCommitted, outputs) for e in o.entries] == [4, 5]
 
 
-def test_only_what_was_handed_out_can_be_compacted_and_only_forward() -> None:
+def test_compaction_covers_only_delivered_entries_and_only_advances() -> None:
     server = applied_to(9)
     server.compact(7, b"state", 0.0)
 
@@ -210,7 +210,7 @@ def test_recovery_needs_a_configuration_that_lets_it_lead() -> None:
         machine("a").unsafe_force_configuration(voters("b"), 0.0)
 
 
-def test_a_server_counts_what_it_does() -> None:
+def test_a_server_counts_its_operations() -> None:
     servers = Servers(*THREE, config=Config(trailing_entries=0))
     servers.isolate("c")
     servers["a"].campaign(servers.now)
@@ -294,7 +294,7 @@ def test_messages_of_no_known_kind_are_rejected() -> None:
         ProposeResponse("a", "b", 1, 5, 1, 5),
     ],
 )
-def test_answers_to_what_was_not_asked_change_nothing(answer: Message) -> None:
+def test_unsolicited_responses_change_nothing(answer: Message) -> None:
     server = machine("a")
     deadline = server.next_timeout()
 
@@ -304,7 +304,7 @@ def test_answers_to_what_was_not_asked_change_nothing(answer: Message) -> None:
     assert server.next_timeout() == deadline
 
 
-def test_a_granted_pre_vote_of_a_term_to_come_is_no_reason_to_go_there() -> None:
+def test_a_granted_pre_vote_does_not_advance_the_term() -> None:
     server = machine("a")
 
     server.receive(RequestPreVoteResponse("a", "b", 5, True), 0.0)
@@ -442,7 +442,7 @@ def test_a_server_joins_by_its_name() -> None:
     servers.check()
 
 
-def test_outputs_print_what_they_say() -> None:
+def test_repr_of_outputs_shows_their_fields() -> None:
     servers = Servers("a", "b")
     servers.elect("a")
     servers["a"].propose(b"x", servers.now)

@@ -170,7 +170,7 @@ def test_an_input_waits_for_a_paused_server() -> None:
 # --- faults
 
 
-def test_a_crashed_server_comes_back_with_what_its_disk_has() -> None:
+def test_a_crashed_server_restarts_from_its_disk() -> None:
     cluster = founded()
     cluster.propose(b"x")
     cluster.run(0.5)
@@ -244,7 +244,7 @@ def test_a_message_survives_the_crash_of_its_receiver() -> None:
     assert cluster.machine(name).entries(1, 100).payloads[-1] == b"x"
 
 
-def test_a_slow_disk_holds_up_what_depends_on_it() -> None:
+def test_a_slow_disk_delays_dependent_commits() -> None:
     cluster = founded()
     for name in cluster.names:
         cluster.set_sync(name, (1.0, 1.0))
@@ -480,7 +480,7 @@ def test_the_same_seed_is_the_same_run() -> None:
     assert digest(1) == digest(1) != digest(2)
 
 
-def test_a_machine_that_is_no_function_of_its_seed_is_found() -> None:
+def test_a_nondeterministic_machine_is_detected() -> None:
     lives = 0
 
     def make(birth: Birth) -> Raft:
@@ -497,7 +497,7 @@ def test_a_machine_that_is_no_function_of_its_seed_is_found() -> None:
     assert digest() != digest()
 
 
-def test_everything_that_goes_in_and_out_can_be_watched() -> None:
+def test_all_inputs_and_outputs_can_be_observed() -> None:
     outputs: list[tuple[str, Any]] = []
     inputs: list[tuple[str, str]] = []
     cluster = Cluster(

@@ -229,7 +229,7 @@ def test_a_query_without_a_valid_address_gets_no_response() -> None:
 # --- through others --------------------------------------------------------------------------
 
 
-def test_an_answer_goes_through_others_besides() -> None:
+def test_a_response_is_also_sent_through_relays() -> None:
     a = machine("a", knows="bcdef")
     load = query(relay_factor=2)
     hears(a, load)
@@ -244,7 +244,7 @@ def test_an_answer_goes_through_others_besides() -> None:
     assert len({out.to for out in others} - {"a", "b"}) == 2
 
 
-def test_acks_go_through_others_too() -> None:
+def test_acks_are_also_sent_through_relays() -> None:
     a = machine("a", knows="bc")
 
     hears(a, query(flags=1, relay_factor=1))

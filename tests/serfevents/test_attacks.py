@@ -28,7 +28,7 @@ from tests.serfevents.vocabulary import (
 )
 
 
-def test_the_expressions_of_one_query_cost_together_what_one_may() -> None:
+def test_the_expressions_of_a_query_share_one_cost_limit() -> None:
     """A query has room for a hundred filters; each of these takes some 20 ms to compile."""
     costly = [
         encode_filter(TagFilter("role", "(.{0,30}){0,30}" + "x" * count)) for count in range(100)
@@ -82,7 +82,7 @@ def test_a_query_that_every_member_would_reject_is_not_sent() -> None:
         encode_filters((), {"role": half, "dc": "c{0,999}"})
 
 
-def test_answers_are_not_multiplied_towards_an_address_that_is_no_members() -> None:
+def test_responses_to_a_non_member_address_are_not_relayed() -> None:
     """One query would bring its victim eleven answers of each member."""
     a = machine("a", knows=["b", *(f"n{number}" for number in range(20))])
     forged = query(source="b", at=("192.0.2.1", 53), flags=1, relay_factor=10)
@@ -150,7 +150,7 @@ def test_one_text_is_not_taken_for_several_names() -> None:
         a.query("load", b"", 0.0, nodes="web")
 
 
-def test_a_time_that_is_no_number_is_refused() -> None:
+def test_an_invalid_time_is_rejected() -> None:
     a = machine("a", knows="b")
 
     with pytest.raises(ValueError, match="finite"):

@@ -98,7 +98,7 @@ def test_a_tie_is_no_majority() -> None:
     assert wait(a, 10.0) == [NameConflictDecided(False, 2, 1)]
 
 
-def test_silence_is_no_verdict() -> None:
+def test_a_vote_without_responses_decides_nothing() -> None:
     """Serf would shut down: 0 of 0 is less than the 1 that it wants."""
     a, _ = voting()
 
@@ -124,7 +124,7 @@ def test_a_member_that_does_not_know_the_name_has_no_vote() -> None:
     assert wait(a, 10.0) == [NameConflictDecided(True, 0, 0)]
 
 
-def test_a_vote_that_is_none_is_rejected() -> None:
+def test_an_invalid_vote_is_rejected() -> None:
     a, question = voting()
 
     hears(a, answer(question, "b", b"nonsense"))

@@ -86,7 +86,7 @@ def test_a_change_that_failed_is_answered_with_the_reason() -> None:
     assert answers(a) == [KeyResponse(result=False, message="requested key is not in the keyring")]
 
 
-def test_a_report_after_the_deadline_is_no_use() -> None:
+def test_a_report_after_the_deadline_is_rejected() -> None:
     a = keyed()
     hears(a, key_query("use-key", NEW))
     (effect,) = only(drain(a), ChangeKeyring)
@@ -247,7 +247,7 @@ def test_silence_is_an_error_too() -> None:
     assert result.error == "1/3 nodes reported success"
 
 
-def test_a_member_that_is_gone_meanwhile_is_no_success() -> None:
+def test_a_member_that_departed_meanwhile_does_not_count_as_a_success() -> None:
     a = keyed()
     a.list_keys(0.0)
     ours = asked(a)

@@ -42,7 +42,7 @@ def test_an_invalid_ip_address_is_rejected(packed: bytes) -> None:
         unpack_ip(packed)
 
 
-def test_a_text_that_is_no_ip_is_refused() -> None:
+def test_an_invalid_ip_string_is_rejected() -> None:
     with pytest.raises(ValueError, match="does not appear"):
         pack_ip("host")
 

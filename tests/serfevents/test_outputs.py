@@ -60,7 +60,7 @@ def test_changes_are_named_as_handlers_know_them() -> None:
         (2, 2, "2/3 nodes reported failure"),
     ],
 )
-def test_a_key_operation_says_why_it_failed_in_serfs_words(
+def test_a_failed_key_operation_uses_serfs_error_text(
     responses: int, errors: int, error: str
 ) -> None:
     assert KeysAnswered(1, "use-key", 3, responses, errors, (), (), ()).error == error

@@ -100,7 +100,7 @@ def test_the_default_timeout_grows_with_the_members() -> None:
     assert many.default_query_timeout == default_query_timeout(10, 0.1, 16)
 
 
-def test_a_query_that_is_not_broadcast_goes_to_those_concerned() -> None:
+def test_a_direct_query_is_sent_to_the_matching_members() -> None:
     a = machine("a")
     joins(a, "b", role="web")
     joins(a, "c", role="db")
@@ -122,7 +122,7 @@ def test_a_query_that_matches_the_local_member_is_not_sent_to_it() -> None:
     assert sorted(sent) == ["b", "c"]
 
 
-def test_a_query_that_is_not_broadcast_goes_to_few_only() -> None:
+def test_a_direct_query_is_limited_to_few_members() -> None:
     a = machine("a", knows="bcd", direct_query_max=2)
 
     with pytest.raises(ValueError, match="direct_query_max is 2"):
@@ -169,7 +169,7 @@ def test_versions_before_4_have_no_queries() -> None:
         a.list_keys(0.0)
 
 
-def test_an_expression_that_is_none_is_refused() -> None:
+def test_an_invalid_expression_is_rejected() -> None:
     a = machine("a")
 
     with pytest.raises(InvalidExpression):

@@ -72,7 +72,7 @@ def test_the_failed_and_the_left_are_listed() -> None:
     assert [is_active(each) for each in table] == [True, False, False, True]
 
 
-def test_chance_picks_different_members_that_fit(seed: int) -> None:
+def test_random_selection_picks_distinct_matching_members(seed: int) -> None:
     table = roster("abcdefgh")
     rng = random.Random(seed)
 
@@ -82,7 +82,7 @@ def test_chance_picks_different_members_that_fit(seed: int) -> None:
         assert min(picked, default="z") > "c"
 
 
-def test_chance_finds_the_only_one_that_fits(seed: int) -> None:
+def test_random_selection_finds_the_only_matching_member(seed: int) -> None:
     table = roster("abcdefghijklmnop")
 
     picked = table.sample(2, random.Random(seed), lambda each: each.member.name == "k")

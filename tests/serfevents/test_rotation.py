@@ -244,7 +244,7 @@ def test_a_resumed_rotation_installs_the_key_on_members_that_joined_since(stage:
     assert cluster.rings == {name: [NEW] for name in "abc"}
 
 
-def test_a_key_that_is_none_stops_it() -> None:
+def test_an_invalid_key_stops_the_rotation() -> None:
     a, told = verifying()
 
     odd = KeyResponse(result=True, keys=(encode_key(NEW), "?"))

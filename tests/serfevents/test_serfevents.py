@@ -156,7 +156,7 @@ def test_wrong_arguments_are_refused(arguments: dict[str, Any], refusal: type[Ex
         (b"\x03" + bytes(200_000), "too-large"),
     ],
 )
-def test_a_payload_that_is_none_is_rejected_and_counted(payload: bytes, reason: str) -> None:
+def test_an_invalid_payload_is_rejected_and_counted(payload: bytes, reason: str) -> None:
     a = machine()
 
     a.receive(payload, "b", 0.0)
@@ -176,7 +176,7 @@ def test_a_payload_that_is_none_is_rejected_and_counted(payload: bytes, reason: 
         (b"\x02" + bytes(5 << 20), "too-large"),
     ],
 )
-def test_a_state_that_is_none_is_rejected_and_counted(payload: bytes, reason: str) -> None:
+def test_an_invalid_state_is_rejected_and_counted(payload: bytes, reason: str) -> None:
     a = machine()
 
     a.merge(payload, 0.0, join=False, source="b")
@@ -511,7 +511,7 @@ def test_a_member_that_is_pruned_alive_is_not_remembered_as_alive() -> None:
     assert records(outputs) == [Clock(1), NotAlive("b")]
 
 
-def test_clocks_are_remembered_now_and_then_as_what_was_seen() -> None:
+def test_witnessed_clocks_are_persisted_periodically() -> None:
     a = machine("a", snapshot=True, remember_interval=0.5)
 
     hears(a, event("x", 40), event("y", 41), query("q", 50), join("b", 9), now=1.0)
@@ -569,7 +569,7 @@ def test_a_restart_continues_from_the_recovered_state() -> None:
     assert reasons == ["event-too-old", "query-too-old"]
 
 
-def test_the_order_of_rejoining_is_one_of_chance() -> None:
+def test_the_rejoin_order_is_random() -> None:
     past = Recovered(tuple(Alive(f"n{i}", address(f"n{i}")) for i in range(20)))
 
     orders = set()

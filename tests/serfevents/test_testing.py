@@ -500,7 +500,7 @@ def test_the_primary_key_stays() -> None:
     assert made.keyrings["n2"] == [KEY]
 
 
-def test_a_rotation_goes_through_the_medium() -> None:
+def test_a_rotation_runs_over_the_simulated_transport() -> None:
     made = cluster(3, keys=[KEY])
 
     made.call("n1", "rotate_keys", OTHER)

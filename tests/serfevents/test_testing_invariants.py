@@ -225,7 +225,7 @@ def test_each_member_change_follows_from_the_previous_status() -> None:
         breaks(checks, changed(change, member("c")), "status")
 
 
-def test_a_member_that_is_here_does_not_come() -> None:
+def test_a_present_member_cannot_join_again() -> None:
     breaks(watching(changed(Change.JOIN, member("b"))), changed(Change.JOIN, member("b")), "status")
 
 

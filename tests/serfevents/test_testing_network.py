@@ -29,7 +29,7 @@ def fires(made: Cluster, name: str = "n1", count: int = 1) -> None:
     made.run(5.0)
 
 
-def test_the_kernel_alone_leaves_outputs_to_its_heirs() -> None:
+def test_the_network_kernel_leaves_outputs_to_subclasses() -> None:
     kernel = Network(1, latency=(0.0, 0.0), buffer=1)
     kernel.stepped("a", None)
     kernel.disturb("a")
@@ -201,7 +201,7 @@ def test_a_deadline_that_moves_away_is_met_where_it_is() -> None:
     assert made.machine("n1").next_timeout() is None
 
 
-def test_run_until_asks_now_and_then_and_says_whether() -> None:
+def test_run_until_polls_its_condition_and_returns_the_outcome() -> None:
     made = cluster(2)
 
     assert made.run_until(lambda: made.now >= 3.0, within=10.0, every=2.0)

@@ -68,7 +68,7 @@ def test_the_action_comes_with_its_argument() -> None:
     assert heard == ["word"]
 
 
-def test_a_cancelled_timer_never_fires_and_is_no_deadline() -> None:
+def test_a_cancelled_timer_never_fires_and_sets_no_deadline() -> None:
     timers = Timers()
     first = timers.arm(1.0, nothing, "first")
     second = timers.arm(2.0, nothing, "second")
@@ -93,7 +93,7 @@ def test_a_cancelled_timer_behind_one_that_fires_is_skipped() -> None:
     assert len(timers) == 0
 
 
-def test_cancelling_none_twice_or_too_late_is_no_mistake() -> None:
+def test_cancelling_none_twice_or_too_late_is_harmless() -> None:
     timers = Timers()
     fired, kept = timers.arm(1.0, nothing, "fired"), timers.arm(2.0, nothing, "kept")
     fire(timers, 1.0)

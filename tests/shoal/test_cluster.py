@@ -99,7 +99,7 @@ def test_a_single_member_runs_for_the_whole_duration() -> None:
     assert "hermit-1" in ended.stdout
 
 
-def test_a_reader_that_goes_away_ends_it_quietly() -> None:
+def test_a_closed_output_pipe_ends_the_command_quietly() -> None:
     line = command("--duration", "30", "--members", "2")
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     process = subprocess.Popen(line, text=True, **pipes)  # type: ignore[call-overload]

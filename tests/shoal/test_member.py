@@ -362,7 +362,7 @@ def test_a_member_that_is_alone_fires_as_much_as_it_likes() -> None:
     play(story)
 
 
-def test_readers_come_to_the_end_when_the_member_leaves() -> None:
+def test_streams_end_when_the_member_leaves() -> None:
     async def story() -> None:
         async with member("a") as a:
             events, answers = a.events(), a.query("x", nodes=["nobody"], timeout=60.0)

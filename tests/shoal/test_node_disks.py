@@ -46,7 +46,7 @@ async def until(condition: Callable[[], bool], witness: Node) -> None:
 
 
 @pytest.mark.slow
-def test_a_store_comes_back_from_one_disk(
+def test_a_store_is_recovered_from_one_disk(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     found(tmp_path)

@@ -33,7 +33,7 @@ def test_frames_are_parsed_however_the_bytes_are_split(bodies: list[bytes], size
     assert came == bodies
 
 
-def test_frames_that_are_too_long_are_refused_before_they_come() -> None:
+def test_oversized_frames_are_rejected_before_their_body_arrives() -> None:
     with pytest.raises(WireError):
         next(FrameParser().feed((FRAME_BYTES_MAX + 1).to_bytes(4, "big")))
     with pytest.raises(ValueError, match="at most"):
@@ -61,7 +61,7 @@ ANSWERS: list[Answer] = [
 
 
 @pytest.mark.parametrize("answer", ANSWERS, ids=repr)
-def test_replies_come_back_as_they_were(answer: Answer) -> None:
+def test_replies_round_trip(answer: Answer) -> None:
     assert decode_reply(encode_reply(3, answer)[4:]) == (3, answer)
 
 

@@ -52,7 +52,7 @@ def test_an_unauthenticated_client_has_a_lower_size_limit(begin: bytes) -> None:
     assert size_taken(session, ARRAY + b"\x90" * 4096) <= STRANGERS_SIZE_MAX + 4099 + 3
 
 
-def test_many_requests_one_after_the_other_are_no_large_request() -> None:
+def test_consecutive_requests_do_not_count_as_one_large_request() -> None:
     session = Session()
     session.receive(HANDSHAKE)
     session.next_request()

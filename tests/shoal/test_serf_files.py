@@ -34,7 +34,7 @@ def test_tags_survive_in_serfs_format(tmp_path: Path) -> None:
     assert path.stat().st_mode & 0o777 == 0o600
 
 
-def test_no_tags_file_is_no_tags(tmp_path: Path) -> None:
+def test_a_missing_tags_file_gives_no_tags(tmp_path: Path) -> None:
     assert files.read_tags(tmp_path / "none") == {}
 
 

@@ -311,6 +311,6 @@ def test_only_the_last_lines_are_kept() -> None:
     assert (len(lines), lines[0][-2:]) == (KEPT, "10")
 
 
-def test_an_unknown_level_is_refused_in_serfs_words() -> None:
+def test_an_unknown_level_is_rejected_with_serfs_error_text() -> None:
     with pytest.raises(ValueError, match="Unknown log level: BOGUS"):
         Journal().listen("bogus", print)

@@ -348,7 +348,7 @@ def complaint(words: Sequence[str], capsys: Captured) -> str:
     return shown.err
 
 
-def test_the_key_of_all_commands_may_stand_in_the_environment(
+def test_the_key_for_all_commands_may_be_set_in_the_environment(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
 ) -> None:
     key = "c2hhcmtzIHN3aW0gaGVyZQ=="

@@ -197,7 +197,7 @@ def test_records_survive_a_file() -> None:
         ('{"time": 1, "node": "n1", "kind": "message"}', "line 2: `to` must be a string, not None"),
     ],
 )
-def test_a_line_that_is_no_record_is_named(line: str, why: str) -> None:
+def test_an_invalid_record_line_is_named_in_the_error(line: str, why: str) -> None:
     with pytest.raises(RecordError, match=why):
         read_records(["", line])
 

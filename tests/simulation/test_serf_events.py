@@ -381,7 +381,7 @@ class Chaos:
             self.made.call(name, "set_tags", {"role": str(self.rng.randrange(3))})
 
 
-def test_after_any_chaos_all_comes_right(seed: int) -> None:
+def test_the_cluster_converges_after_random_faults(seed: int) -> None:
     made = Chaos(seed).run(60)
 
     made.check_delivery()

@@ -78,7 +78,7 @@ def test_churn_of_a_hundred_thousand_peers_does_not_grow_the_memory(config: Conf
 
 
 @pytest.mark.slow
-def test_a_known_peer_takes_no_more_than_is_said() -> None:
+def test_a_known_peer_stays_within_the_documented_memory_size() -> None:
     filters = LatencyFilters(8, 0.25, 10_000)
     tracemalloc.start()
 

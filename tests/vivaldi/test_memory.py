@@ -77,7 +77,7 @@ def test_bad_memory_is_refused_and_changes_nothing(
 
 
 @pytest.mark.parametrize("age", [-1.0, float("nan"), float("inf")])
-def test_an_age_that_is_none_is_refused(age: float) -> None:
+def test_an_invalid_age_is_rejected(age: float) -> None:
     with pytest.raises(ValueError, match="age must be"):
         client().restore(Memory(at()), age=age)
 
@@ -103,7 +103,7 @@ def test_the_memory_keeps_its_space() -> None:
     ],
     ids=repr,
 )
-def test_a_document_of_another_shape_is_no_memory(fields: object) -> None:
+def test_a_document_of_another_shape_is_rejected(fields: object) -> None:
     with pytest.raises(DecodeError):
         Memory.from_json(fields)
 

@@ -214,7 +214,7 @@ def test_a_field_that_is_not_finite_is_refused(field: int, value: float) -> None
     assert node.coordinate is before
 
 
-def test_a_huge_but_finite_sum_is_no_reason_to_refuse() -> None:
+def test_a_huge_but_finite_sum_is_accepted() -> None:
     node = client(Config.serf())
     huge = Coordinate((1e200,) + (0.0,) * 7, 0.5)
 

@@ -157,7 +157,7 @@ def test_an_own_error_of_zero_does_not_freeze_the_node() -> None:
     assert node.distance_to(peer) == pytest.approx(0.5, rel=0.1)
 
 
-def test_a_poisoned_node_comes_back_without_a_reset() -> None:
+def test_a_poisoned_node_recovers_without_a_reset() -> None:
     honest = at(0.05, error=0.2)
     node = client(at=VICTIM)
 
@@ -312,7 +312,7 @@ def test_the_same_seed_and_samples_give_the_same_bits() -> None:
 
 
 @pytest.mark.parametrize("error_max", [0.1, 0.5, 1.5, 10.0])
-def test_a_dragged_node_finds_back_whatever_the_largest_error_is(error_max: float) -> None:
+def test_a_dragged_node_recovers_for_any_maximum_error(error_max: float) -> None:
     node = client(Config(error_max=error_max), at=at(5.0, error=min(0.05, error_max)))
     peers = [at(0.05, error=0.05), at(-0.05, error=0.05), at(0.0, 0.05, error=0.05)]
 

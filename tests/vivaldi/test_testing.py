@@ -299,7 +299,7 @@ def test_a_matrix_is_read_as_people_write_it(text: str | bytes, expected: object
         (b"Z\xfcrich Paris\n0 1\n1 0", "line 1: byte 0xfc is not UTF-8"),
     ],
 )
-def test_a_matrix_that_is_none_or_ambiguous_is_refused_with_the_reason(
+def test_an_invalid_or_ambiguous_matrix_is_rejected_with_the_reason(
     text: str | bytes, reason: str
 ) -> None:
     with pytest.raises(ValueError, match=re.escape(reason)):
@@ -312,7 +312,7 @@ def test_a_unit_that_is_given_is_accepted() -> None:
     assert parse_matrix("0 nan\nnan 0").size == 2
 
 
-def test_a_pair_that_was_not_measured_is_no_time() -> None:
+def test_an_unmeasured_pair_has_no_round_trip_time() -> None:
     """Host 2 never measured host 1, which is not its nearest for that."""
     matrix = parse_matrix("0 10 80\n10 0 78\n80 -1 0")
     coordinates = on_axis(0.0, 0.010, 0.085)

@@ -32,7 +32,7 @@ def acl() -> Acl:
 # --- who acts
 
 
-def test_a_secret_leads_to_the_accessor_that_commands_name(acl: Acl) -> None:
+def test_a_secret_resolves_to_its_accessor(acl: Acl) -> None:
     assert acl.resolve("alices-secret") == "alice"
     assert acl.resolve("alice") is None
     assert acl.resolve("") == ANONYMOUS
@@ -215,7 +215,7 @@ def test_a_change_holds_from_the_next_decision_on(
     assert acl.explain("alice", "put", "web/a").allowed is after
 
 
-def test_a_policy_that_comes_back_counts_again(acl: Acl) -> None:
+def test_a_recreated_policy_applies_again(acl: Acl) -> None:
     acl.drop_policy("web")
     acl.set_policy(WEB)
 

@@ -79,7 +79,7 @@ def test_a_text_may_have_lines_up_to_a_name(text: str, meant: str) -> None:
         '{"a": 1, # one\n "b": [true, null,], /* more */ "c": {"d": "${x}\\""},}',
     ],
 )
-def test_json_stands_for_the_same_and_may_have_comments(text: str) -> None:
+def test_json_rules_are_equivalent_and_may_have_comments(text: str) -> None:
     assert read(text) == {"a": 1, "b": [True, None], "c": {"d": '${x}"'}}
 
 

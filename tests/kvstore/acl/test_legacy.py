@@ -32,7 +32,7 @@ def test_a_client_has_its_rules_above_the_default() -> None:
     assert not allowed("set_token", "")
 
 
-def test_a_prefix_is_what_every_legacy_rule_covers() -> None:
+def test_every_legacy_rule_is_a_prefix_rule() -> None:
     acl = Acl(AclMode.DENY)
     acl.set_token(legacy_token("s3cret", rules='key "foo" { policy = "write" }'))
 
@@ -62,7 +62,7 @@ def test_the_anonymous_entry_applies_to_clients_without_a_token() -> None:
 
 
 @pytest.mark.parametrize("name", ["allow", "deny", "manage"])
-def test_a_built_in_policy_is_no_entry(name: str) -> None:
+def test_a_built_in_policy_is_not_a_legacy_entry(name: str) -> None:
     with pytest.raises(ValueError, match="cannot resolve root ACL"):
         legacy_token(name)
 

@@ -41,7 +41,7 @@ def test_a_level_includes_the_lower_ones() -> None:
     assert Level.DENY < Level.READ < Level.LIST < Level.WRITE
 
 
-def test_the_number_of_a_level_will_do() -> None:
+def test_a_level_may_be_given_as_a_number() -> None:
     rule = Rule("service", "a", 1, intentions=3)
 
     assert rule.level is Level.READ

@@ -103,7 +103,7 @@ def test_rebasing_needs_a_time() -> None:
 # --- history
 
 
-def test_compaction_forgets_what_is_below_the_floor() -> None:
+def test_compaction_discards_history_below_the_floor() -> None:
     store = made(Put("a", b"1"), Put("b"), Put("a", b"2"), Delete("b"), Put("a", b"3"))
 
     assert done(store, Compact(3), CompactOk) == CompactOk(3, 3)
@@ -119,7 +119,7 @@ def test_compaction_forgets_what_is_below_the_floor() -> None:
     store.check_invariants()
 
 
-def test_compaction_goes_forward_only_and_not_beyond_what_is_there() -> None:
+def test_compaction_only_advances_and_stays_within_the_current_revision() -> None:
     store = made(Put("a"), Put("b"), Compact(2))
 
     assert refused(store, Compact(2), Compacted).floor == 2

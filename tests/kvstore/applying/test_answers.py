@@ -157,7 +157,7 @@ def test_a_minimal_result_always_fits() -> None:
 @pytest.mark.parametrize(
     ("wrong", "error"), [("1", TypeError), (True, TypeError), (-1, ValueError)]
 )
-def test_a_limit_that_is_no_number_of_bytes_is_refused(wrong: Any, error: type[Exception]) -> None:
+def test_an_invalid_size_limit_is_rejected(wrong: Any, error: type[Exception]) -> None:
     store = Store()
 
     for call in (store.apply, store.query):

@@ -82,7 +82,7 @@ def test_a_check_among_the_operations_has_to_pass() -> None:
         (Check(""), "key"),
     ],
 )
-def test_a_malformed_check_is_refused_where_it_stands(check: Check, field: str) -> None:
+def test_a_malformed_check_is_rejected_with_its_position(check: Check, field: str) -> None:
     store = Store()
 
     for command, path in ((Txn((check,)), "when"), (Txn((), (check,)), "then")):

@@ -110,7 +110,7 @@ def test_compare_and_set_on_the_revision() -> None:
     made(Put("a", b"2", cas=1), Put("b", cas=0), store=store)
 
 
-def test_compare_and_set_with_what_is_there_already_moves_nothing() -> None:
+def test_compare_and_set_with_an_identical_value_changes_nothing() -> None:
     store = made(Put("a", b"1"))
 
     assert done(store, Put("a", b"1", cas=1), PutOk).entry.mod_revision == 1
@@ -212,7 +212,7 @@ def test_deleting_can_compare_and_an_absent_key_is_deleted_whatever_is_expected(
     assert refused(store, Delete("a", cas=-1), Malformed).field == "cas"
 
 
-def test_a_range_goes_as_one_revision_in_the_order_of_keys() -> None:
+def test_a_range_is_deleted_in_one_revision_in_key_order() -> None:
     store = made(Put("b/2"), Put("a"), Put("b/1"), Put("b"), Put("c"))
 
     applied = store.apply(DeleteRange("b/", want_previous=True))

@@ -193,7 +193,7 @@ def test_a_key_of_two_sessions_that_end_together_changes_once() -> None:
 # --- time
 
 
-def test_a_tick_ends_what_is_due_and_nothing_else() -> None:
+def test_a_tick_expires_only_items_that_are_due() -> None:
     store = made(SessionOpen("s", 1000), SessionOpen("t", 2000), now=0)
     made(Put("owned", owner="s"), Put("a", ttl=500), Put("b", ttl=5000), store=store, now=0)
 

@@ -39,7 +39,7 @@ def name(value: object) -> str:
 
 
 @pytest.mark.parametrize("command", COMMANDS, ids=name)
-def test_a_command_comes_back_as_it_was(command: Command) -> None:
+def test_a_command_round_trips(command: Command) -> None:
     data = encode_command(command, now=1_700_000_000_000, actor="alice")
 
     assert decode_command(data) == (command, 1_700_000_000_000, "alice")
@@ -48,7 +48,7 @@ def test_a_command_comes_back_as_it_was(command: Command) -> None:
 
 
 @pytest.mark.parametrize("result", RESULTS, ids=name)
-def test_a_result_comes_back_as_it_was(result: Result) -> None:
+def test_a_result_round_trips(result: Result) -> None:
     assert decode_result(encode_result(result)) == result
 
 
@@ -58,9 +58,7 @@ def test_every_command_and_every_result_is_among_them() -> None:
 
 
 @given(any_command(), st.none() | st.integers(0, 2**62), st.none() | st.text())
-def test_any_command_comes_back_as_it_was(
-    command: Command, now: int | None, actor: str | None
-) -> None:
+def test_any_command_round_trips(command: Command, now: int | None, actor: str | None) -> None:
     data = encode_command(command, now=now, actor=actor)
 
     assert decode_command(data) == (command, now, actor)
@@ -68,7 +66,7 @@ def test_any_command_comes_back_as_it_was(
 
 
 @given(any_result())
-def test_any_result_comes_back_as_it_was(result: Result) -> None:
+def test_any_result_round_trips(result: Result) -> None:
     data = encode_result(result)
 
     assert decode_result(data) == result
@@ -380,7 +378,7 @@ STRANGE = [b"\x91" * 990 + b"\xc0", msgpack.packb(b"\x00" * 100_000), msgpack.pa
 
 @pytest.mark.parametrize("strange", STRANGE, ids=["nested", "bytes", "text"])
 @pytest.mark.parametrize("place", range(6))
-def test_an_error_never_repeats_what_came_in_the_bytes(strange: bytes, place: int) -> None:
+def test_an_error_never_echoes_the_input_bytes(strange: bytes, place: int) -> None:
     for kind in (1, 45, 47, 64, 99):
         fields = [msgpack.packb(field) for field in (VERSION, kind, None, None, "a", b"b")]
         fields[place] = strange
@@ -448,7 +446,7 @@ def test_damage_is_refused_or_is_another_command(command: Command, data: st.Data
     ],
     ids=lambda bomb: bomb[:6].hex(),
 )  # fmt: skip
-def test_a_header_gets_no_room_for_what_never_comes(bomb: bytes) -> None:
+def test_a_claimed_length_allocates_no_memory_before_the_data_arrives(bomb: bytes) -> None:
     tracemalloc.start()
     try:
         for decode in (decode_command, decode_result):

@@ -188,9 +188,7 @@ def test_values_may_hold_values() -> None:
         (SHOAL, (b"", None, pack_list([5])), "bad-field: a list of texts holds something else"),
     ],
 )
-def test_fields_that_are_no_value_are_refused(
-    form: Form[object], fields: object, error: str
-) -> None:
+def test_invalid_fields_are_rejected(form: Form[object], fields: object, error: str) -> None:
     with pytest.raises(DecodeError) as caught:
         form.read_any(fields)
 

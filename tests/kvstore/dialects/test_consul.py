@@ -157,7 +157,7 @@ def test_keys_are_folded_after_the_separator() -> None:
     )
 
 
-def test_the_index_of_a_prefix_does_not_fall_when_its_newest_key_goes() -> None:
+def test_the_index_of_a_prefix_does_not_decrease_when_its_newest_key_is_deleted() -> None:
     consul = Consul()
     consul.kv_put("a/1")
     consul.kv_put("a/2")
@@ -292,7 +292,7 @@ def test_a_session_that_ends_releases_or_deletes(behavior: str, left: int) -> No
 # --- sessions
 
 
-def test_a_session_reports_what_it_was_made_of() -> None:
+def test_a_session_reports_its_creation_parameters() -> None:
     consul = Consul()
 
     session = consul.session_create("web-1", name="x", checks=("serfHealth", "db"), ttl=20)
@@ -570,7 +570,7 @@ def test_a_transaction_has_a_limit() -> None:
     )
 
 
-def test_a_store_with_a_lower_limit_refuses_in_its_own_words() -> None:
+def test_a_store_with_a_lower_limit_returns_its_own_error_text() -> None:
     consul = Consul(Store(attrs.evolve(CONFIG, operations_max=1)))
 
     status, words = refusal(lambda: consul.txn([KVOp("set", "a"), KVOp("set", "b")]))

@@ -124,7 +124,7 @@ def test_a_store_with_a_forgotten_past_keeps_its_numbers_in_order() -> None:
     assert second.txn(compare).succeeded
 
 
-def test_a_later_dialect_refuses_what_an_earlier_one_compacted() -> None:
+def test_a_new_dialect_rejects_revisions_that_an_earlier_one_compacted() -> None:
     first = Etcd()
     for _ in range(4):
         first.put(PutRequest(b"a"))
@@ -206,7 +206,7 @@ def test_a_count_has_no_keys() -> None:
 
 
 @pytest.mark.parametrize("target", ["VERSION", "CREATE", "MOD", "VALUE"])
-def test_a_limit_of_what_is_sorted_reports_that_there_is_more(target: Any) -> None:
+def test_a_limited_sorted_range_reports_that_there_is_more(target: Any) -> None:
     etcd = Etcd()
     for key in (b"c", b"b", b"a"):
         etcd.put(PutRequest(key, key))
@@ -235,7 +235,7 @@ def test_a_target_without_an_order_sorts_the_keys_that_the_limit_lets_through() 
     assert (cut.more, blank.more, filtered.more, counted.count) == (True, True, True, 3)
 
 
-def test_a_range_is_sorted_by_what_was_asked() -> None:
+def test_a_range_is_sorted_by_the_requested_field() -> None:
     etcd = Etcd()
     for key, value in ((b"a", b"2"), (b"b", b"3"), (b"c", b"1")):
         etcd.put(PutRequest(key, value))
@@ -245,7 +245,7 @@ def test_a_range_is_sorted_by_what_was_asked() -> None:
     assert [kv.key for kv in answer.kvs] == [b"b", b"a", b"c"]
 
 
-def test_a_range_leaves_out_what_is_older_or_newer() -> None:
+def test_a_range_is_filtered_by_revision_bounds() -> None:
     etcd = Etcd()
     for key in (b"a", b"b", b"c"):
         etcd.put(PutRequest(key))

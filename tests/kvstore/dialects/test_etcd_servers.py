@@ -93,7 +93,7 @@ def test_compacting_at_the_first_revision_forgets_nothing() -> None:
     assert etcd.range(RangeRequest(b"a", revision=1)).count == 0
 
 
-def test_the_present_can_be_read_by_its_number_whatever_was_compacted() -> None:
+def test_the_current_revision_can_be_read_after_any_compaction() -> None:
     etcd = Etcd()
     etcd.put(PutRequest(b"a"))
     etcd.store.apply(Compact(2))
@@ -135,7 +135,7 @@ def test_an_oversized_message_is_rejected_with_grpcs_error_text(request_: Reques
 
 
 @pytest.mark.slow
-def test_a_large_read_is_not_refused_for_what_a_log_takes() -> None:
+def test_the_log_entry_size_limit_does_not_apply_to_reads() -> None:
     key = bytes(REQUEST_SIZE_MAX)
     assert Etcd().range(RangeRequest(key)).count == 0
     assert Etcd().txn(TxnRequest(success=(RangeRequest(key),))).succeeded

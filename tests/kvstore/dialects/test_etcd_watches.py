@@ -89,7 +89,7 @@ def test_a_watch_may_begin_in_the_future() -> None:
 
 
 @pytest.mark.parametrize(("kind", "types"), [("NOPUT", ["DELETE"]), ("NODELETE", ["PUT"])])
-def test_a_watch_is_spared_what_it_filters(kind: FilterType, types: list[str]) -> None:
+def test_a_watch_omits_filtered_events(kind: FilterType, types: list[str]) -> None:
     etcd = Etcd()
     stream = etcd.watch()
     stream.create(WatchCreateRequest(b"a", b"b", filters=(kind,)))
@@ -370,7 +370,7 @@ def test_progress_follows_all_earlier_events() -> None:
     ]
 
 
-def test_a_stream_is_made_with_what_earlier_releases_needed() -> None:
+def test_a_stream_accepts_the_arguments_of_earlier_releases() -> None:
     etcd = Etcd()
     stream = WatchStream(etcd.store, revisions=None, answers=None, compacted=lambda: 0)
     watch = stream.create(WatchCreateRequest(b"a"))

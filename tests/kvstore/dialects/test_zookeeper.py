@@ -191,7 +191,7 @@ def test_an_error_reads_as_zookeepers(session: Session) -> None:
     assert str(Code.NOT_EMPTY) == "Directory not empty"
 
 
-def test_reading_what_is_not_there(session: Session) -> None:
+def test_reading_a_missing_node_fails(session: Session) -> None:
     assert session.exists("/a") is None
     for read in (session.get, session.get_children):
         with pytest.raises(ZookeeperError, match="NoNode for /a"):
@@ -241,7 +241,7 @@ def test_all_children_are_counted_at_every_depth(session: Session) -> None:
         session.get_all_children_number("/no")
 
 
-def test_a_session_has_its_ephemerals_by_what_their_paths_begin_with(zookeeper: Zookeeper) -> None:
+def test_a_session_lists_its_ephemerals_by_path_prefix(zookeeper: Zookeeper) -> None:
     session, other = zookeeper.open_session(), zookeeper.open_session()
     session.create("/a")
     for path in ("/ab", "/a/b", "/c"):

@@ -51,7 +51,7 @@ def test_a_container_is_deleted_after_its_last_child(
     assert sorted(zookeeper.store.range("").keys) == ["/", "//"]
 
 
-def test_a_node_with_a_time_to_live_goes_that_long_after_its_last_setting(
+def test_a_ttl_node_expires_one_ttl_after_its_last_write(
     zookeeper: Zookeeper, session: Session
 ) -> None:
     session.create("/a", b"", CreateMode.PERSISTENT_WITH_TTL, 100, now=0)
@@ -82,7 +82,9 @@ def test_no_node_has_a_time_to_live_by_default(ttl: int | None) -> None:
 
 
 @pytest.mark.parametrize("published", [True, False])
-def test_a_container_that_others_emptied_goes_too(zookeeper: Zookeeper, published: bool) -> None:
+def test_a_container_emptied_by_another_server_is_deleted_too(
+    zookeeper: Zookeeper, published: bool
+) -> None:
     ours, theirs = zookeeper.open_session(now=0), zookeeper.open_session(now=0)
     for path in ("/a", "/b"):
         ours.create(path, mode=CreateMode.CONTAINER)

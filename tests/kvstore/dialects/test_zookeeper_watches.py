@@ -95,7 +95,7 @@ def test_a_session_is_notified_of_a_deletion_once(session: Session, writer: Sess
     assert told(session) == []
 
 
-def test_reading_what_is_not_there_leaves_no_watch(session: Session, writer: Session) -> None:
+def test_reading_a_missing_node_sets_no_watch(session: Session, writer: Session) -> None:
     for read in (session.get, session.get_children):
         with pytest.raises(ZookeeperError, match="NoNode"):
             read("/a", watch=True)

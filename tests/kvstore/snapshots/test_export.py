@@ -111,7 +111,7 @@ def busy_store() -> Store:
 
 
 @pytest.mark.parametrize("compress", [False, True])
-def test_a_store_comes_back_as_it_was(compress: bool) -> None:
+def test_a_store_round_trips(compress: bool) -> None:
     store = busy_store()
 
     copy = restored(taken(store, compress=compress))
@@ -131,7 +131,7 @@ def test_a_store_comes_back_as_it_was(compress: bool) -> None:
     assert (copy.clock, copy.next_deadline) == (store.clock, store.next_deadline)
 
 
-def test_the_past_comes_back_as_well() -> None:
+def test_the_history_round_trips() -> None:
     store = busy_store()
 
     copy = restored(taken(store))
@@ -417,7 +417,7 @@ def test_an_increment_brings_a_copy_forward(log: list[LogEntry], data: st.DataOb
     assert taken(copy) == taken(store)
 
 
-def test_an_increment_reports_what_is_new_and_no_more() -> None:
+def test_an_increment_contains_only_the_new_changes() -> None:
     store = Store()
     for i in range(2000):
         store.apply(Put(f"key{i}", bytes(100)))
@@ -499,7 +499,7 @@ def test_a_damaged_increment_leaves_its_base_as_it_was(seed: int) -> None:
     assert taken(base) == before
 
 
-def test_an_increment_since_what_is_forgotten_is_refused() -> None:
+def test_an_increment_since_a_compacted_index_is_rejected() -> None:
     store = busy_store()
 
     with pytest.raises(CompactedRevision):

@@ -86,7 +86,7 @@ def test_a_large_payload_is_in_several_frames(size: int, compress: bool) -> None
     assert read(stream, 100_000) == [(1, b"a"), (2, payload), (3, b"b"), (FOOTER, b"end")]
 
 
-def test_only_what_gets_smaller_is_compressed() -> None:
+def test_a_frame_is_compressed_only_if_it_shrinks() -> None:
     stream = written([(2, b"x" * 1000), (3, b"x")], compress=True)
 
     assert len(stream) < 200
@@ -233,7 +233,7 @@ def test_invalid_stream_is_refused_with_its_reason(stream: bytes, reason: str | 
     assert caught.value.reason == reason
 
 
-def test_there_is_no_way_back_into_a_damaged_stream() -> None:
+def test_a_damaged_stream_stays_failed() -> None:
     reader = FrameReader()
     with pytest.raises(DecodeError, match="malformed"):
         list(reader.feed(b"other"))

@@ -92,7 +92,7 @@ def test_a_snapshot_with_a_newer_feature_level_is_rejected() -> None:
         opened(data)
 
 
-def test_a_field_that_is_short_is_no_growth() -> None:
+def test_a_row_with_missing_fields_is_rejected() -> None:
     def shorter(tag: int, elements: list[Any]) -> list[Any]:
         return [row[:-1] for row in elements] if tag == SECTIONS["entries"] else elements
 

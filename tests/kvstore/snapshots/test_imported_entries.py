@@ -59,7 +59,7 @@ def entries() -> Entries:
 
 
 @given(ROWS, st.integers(1, 30), st.integers(1, 20))
-def test_rows_together_give_what_rows_alone_give(rows: list[Any], batch: int, run: int) -> None:
+def test_bulk_import_matches_row_by_row_import(rows: list[Any], batch: int, run: int) -> None:
     whole, alone = entries(), Directories("/")
     with patch.object(imported_entries, "_RUN", run):
         for start in range(0, len(rows), batch):
@@ -142,7 +142,7 @@ def test_the_order_of_keys_continues_from_batch_to_batch() -> None:
         whole.add([row("b")])
 
 
-def test_no_rows_are_fine() -> None:
+def test_an_empty_list_of_rows_is_accepted() -> None:
     whole = entries()
 
     whole.add([])

@@ -25,7 +25,7 @@ ROWS: dict[str, list[Any]] = {
 
 
 @pytest.mark.parametrize("section", ROWS)
-def test_rows_come_back_as_they_were(section: str) -> None:
+def test_rows_round_trip(section: str) -> None:
     assert decode_rows(section, b"".join(encode_rows(section, ROWS[section]))) == ROWS[section]
     assert decode_rows(section, b"") == []
 

@@ -126,7 +126,7 @@ def read(stream: bytes, piece: int = 1 << 30) -> Collected:
 
 @pytest.mark.parametrize("compress", [False, True])
 @pytest.mark.parametrize("piece", [1, 7, 1 << 30])
-def test_rows_of_every_section_come_back(piece: int, compress: bool) -> None:
+def test_rows_of_every_section_round_trip(piece: int, compress: bool) -> None:
     found = read(written(View(ROWS), compress=compress), piece)
 
     assert found.rows == ROWS
@@ -475,7 +475,7 @@ def test_invalid_snapshot_is_refused_with_its_reason(stream: bytes, error: str |
         (forged((HEADER, [("refuse", "quotas")]), QUOTAS), "bad-state: quotas are wrong"),
     ],
 )
-def test_there_is_no_way_back_into_a_refused_snapshot(stream: bytes, error: str) -> None:
+def test_a_rejected_snapshot_stays_failed(stream: bytes, error: str) -> None:
     reader = SnapshotReader(Collected)
     with pytest.raises(DecodeError, match=error):
         reader.feed(stream)
@@ -485,7 +485,7 @@ def test_there_is_no_way_back_into_a_refused_snapshot(stream: bytes, error: str)
             again()
 
 
-def test_a_reader_knows_when_all_has_come() -> None:
+def test_a_reader_detects_the_end_of_the_snapshot() -> None:
     stream = written(View(ROWS))
     reader = SnapshotReader(Collected)
 

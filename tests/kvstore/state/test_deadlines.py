@@ -37,7 +37,7 @@ def test_a_deadline_set_twice_to_one_time_is_due_once() -> None:
     assert deadlines.due(10, 10) == ["a"]
 
 
-def test_a_deadline_that_was_taken_away_is_no_more() -> None:
+def test_a_removed_deadline_is_not_due() -> None:
     deadlines = Deadlines()
     deadlines.arm("a", 0, 10)
     deadlines.arm("b", 0, 20)

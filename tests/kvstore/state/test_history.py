@@ -55,7 +55,7 @@ def test_a_floor_forgets_and_reports_how_much() -> None:
     assert made.trim_at > 10
 
 
-def test_a_pin_holds_back_what_is_freed_and_nothing_else() -> None:
+def test_a_pin_delays_only_the_freeing_of_history() -> None:
     made = history(10)
     pin = made.pin()
 

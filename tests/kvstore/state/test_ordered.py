@@ -67,6 +67,6 @@ def test_range_queries_agree_with_a_scan(
     assert keys.between(low, high, limit, reverse=True) == expected[::-1][:limit]
 
 
-def test_removing_what_is_not_there_is_a_mistake() -> None:
+def test_removing_an_absent_key_raises() -> None:
     with pytest.raises(ValueError, match="not in list"):
         OrderedKeys(["a", "c"]).remove("b")

@@ -67,7 +67,7 @@ def test_every_kind_of_write_counts() -> None:
     made(DeleteRange("a/"), Create("a/2"), store=store)
 
 
-def test_a_transaction_is_judged_by_what_is_left_in_the_end() -> None:
+def test_a_transaction_is_checked_against_its_net_usage() -> None:
     store = made(SetQuota("a/", max_keys=1), Put("a/1"))
 
     made(Txn((), (Put("a/2"), Delete("a/1"))), store=store)
@@ -83,7 +83,7 @@ def test_a_write_that_shrinks_a_full_subtree_is_allowed() -> None:
     made(Put("a/1", b"1234"), Put("a/2", b"12"), Delete("a/1"), store=store)
 
 
-def test_a_quota_below_what_is_there_is_refused_and_reports_how_much_that_is() -> None:
+def test_a_quota_below_current_usage_is_rejected_and_reports_the_usage() -> None:
     store = made(Put("a/1", b"12345"), Put("a/2"))
 
     refusal = refused(store, SetQuota("a/", max_keys=5, max_bytes=10), OverAlready)

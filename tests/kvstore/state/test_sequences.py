@@ -80,7 +80,7 @@ def test_deleted_directories_share_one_sequence_counter() -> None:
     assert name(store, "new/") == "new/0000000200"
 
 
-def test_names_do_not_come_again_after_a_restore_and_a_compaction() -> None:
+def test_names_are_not_reused_after_a_restore_and_a_compaction() -> None:
     store = Store()
     given = [name(store, "q/") for _ in range(3)]
     made(DeleteRange("q/"), store=store)

@@ -24,7 +24,7 @@ def test_a_session_belongs_to_its_first_node(bindings: tuple[str, ...], node: st
     assert session("s", *bindings).node == node
 
 
-def test_sessions_are_found_by_what_they_are_bound_to() -> None:
+def test_sessions_are_found_by_their_bindings() -> None:
     sessions = Sessions()
     for one in (session("b", "node:1"), session("a", "node:1", "check:1"), session("c")):
         sessions.add(one)
@@ -58,7 +58,7 @@ def test_key_count_changes_per_session_are_computed_in_advance() -> None:
     assert Sessions().gains(moves) == {"holder": 2, "owner": -2}
 
 
-def test_a_session_on_which_keys_hang_cannot_be_removed() -> None:
+def test_a_session_with_dependent_keys_cannot_be_removed() -> None:
     sessions = Sessions()
     sessions.add(session("holder"))
     sessions.bind("a", None, HELD)

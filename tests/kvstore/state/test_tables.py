@@ -51,7 +51,7 @@ def test_a_closed_view_saves_nothing_more() -> None:
     assert len(open_view) >= 1
 
 
-def test_discarding_reports_what_was_there() -> None:
+def test_discard_returns_the_removed_value() -> None:
     table = Table({"a": 1})
 
     assert (table.discard("a"), table.discard("a")) == (1, None)

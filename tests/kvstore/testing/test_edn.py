@@ -58,7 +58,7 @@ def test_fields_are_named_by_keywords() -> None:
 
 
 @pytest.mark.parametrize("text", ['"' + "a" * 10**6, ";" * 10**6, "#" * 10**6, "[" * 10**6])
-def test_a_text_that_never_ends_costs_one_look(text: str) -> None:
+def test_an_unterminated_string_is_scanned_once(text: str) -> None:
     with suppress(EdnError):
         assert len(read_values(text)) <= 1
 

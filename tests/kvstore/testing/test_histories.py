@@ -23,7 +23,7 @@ def test_an_operation_may_return_in_the_moment_of_its_call_but_not_before() -> N
         Operation("alice", "ping", called=3, returned=2)
 
 
-def test_a_time_that_is_no_number_is_refused() -> None:
+def test_an_invalid_time_is_rejected() -> None:
     with pytest.raises(ValueError, match="before its call"):
         Operation("alice", "ping", called=float("nan"), returned=2)
 

@@ -78,7 +78,7 @@ def test_a_parsed_history_can_be_checked() -> None:
     assert set(window.states) == {4, 1}
 
 
-def test_text_bytes_lines_and_open_files_are_all_the_same() -> None:
+def test_strings_bytes_lines_and_files_parse_identically() -> None:
     expected = read_jepsen_log(LOG)
 
     assert read_jepsen_log(LOG.encode()) == expected
@@ -342,9 +342,7 @@ def test_a_process_may_continue_after_any_end_of_its_operation() -> None:
         ("0 :invoke :write " + "9" * 1001, 1, "the value has more than 1000 characters"),
     ],
 )
-def test_a_line_that_is_no_step_of_a_history_is_refused_with_its_number(
-    log: str, line: int, reason: str
-) -> None:
+def test_an_invalid_line_is_rejected_with_its_line_number(log: str, line: int, reason: str) -> None:
     with pytest.raises(LogError) as caught:
         read_jepsen_log(log)
 

@@ -97,7 +97,7 @@ def test_whether_an_owner_acquires_twice_is_a_choice() -> None:
     assert run(Locks(reentrant=True), *twice) == ([True] * 2, 1)
 
 
-def test_a_queue_gives_first_what_came_first() -> None:
+def test_a_queue_is_first_in_first_out() -> None:
     both = ((Enqueue(1), None), (Enqueue(2), None))
 
     assert run(Queues(), *both, (Dequeue(), 1)) == ([True] * 3, (2,))

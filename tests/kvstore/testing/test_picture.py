@@ -128,7 +128,7 @@ def test_the_longest_orders_can_be_chosen_and_report_the_state_after_each_step()
         assert page.of("div", each["id"])
 
 
-def test_every_order_ends_with_what_has_no_place_in_it() -> None:
+def test_every_order_ends_with_the_operation_that_cannot_be_linearized() -> None:
     report = check(Registers(), STALE)
     page = page_of(report)
 

@@ -87,7 +87,7 @@ def test_a_stale_read_is_a_window_by_itself() -> None:
     assert window_of(history) == Window(4, 5, (2,), (history[2],), history[2], True)
 
 
-def test_a_window_holds_what_was_in_progress() -> None:
+def test_a_window_includes_the_pending_operations() -> None:
     history = [
         Operation("a", Write(1), 0, 1),
         Operation("b", Write(2), 2, 9),

@@ -38,7 +38,7 @@ def test_a_revision_is_never_torn_by_a_limit() -> None:
     ]
 
 
-def test_a_revision_of_more_than_fits_comes_in_marked_fragments() -> None:
+def test_an_oversized_revision_is_delivered_in_marked_fragments() -> None:
     rig = Rig()
     watch = rig.watch(prefix="")
     rig.do(Put("x"), Txn((), tuple(Put(f"k{number}") for number in range(5))), Put("y"))
@@ -51,7 +51,7 @@ def test_a_revision_of_more_than_fits_comes_in_marked_fragments() -> None:
 
 
 @pytest.mark.parametrize("from_revision", [None, 1])
-def test_a_revision_of_more_than_may_wait_comes_in_fragments_too(from_revision: int | None) -> None:
+def test_a_revision_above_the_buffer_limit_is_also_fragmented(from_revision: int | None) -> None:
     rig = Rig(operations_max=1000)
     watch = rig.watch(prefix="", pending_max=2, from_revision=from_revision)
     rig.do(Txn((), tuple(Put(f"k{number}") for number in range(5))), Put("y"))

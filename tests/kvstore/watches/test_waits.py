@@ -108,7 +108,7 @@ def test_a_change_before_the_deadline_is_not_a_timeout() -> None:
     assert not done.timed_out
 
 
-def test_timers_of_what_was_cancelled_do_not_fire() -> None:
+def test_timers_of_cancelled_waits_do_not_fire() -> None:
     rig = Rig()
     first = rig.hub.wait(Get("a"), 0, 0.0, timeout=1.0)
     second = rig.hub.wait(Get("a"), 0, 0.0, timeout=2.0)

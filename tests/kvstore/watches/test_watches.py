@@ -39,7 +39,7 @@ from tests.kvstore.watches.rig import Rig
 # --- what is told
 
 
-def test_a_watch_reports_what_comes_after_it() -> None:
+def test_a_watch_reports_subsequent_changes() -> None:
     rig = Rig()
     rig.do(Put("a", b"0"))
     watch = rig.watch(prefix="a")

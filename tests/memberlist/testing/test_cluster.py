@@ -124,7 +124,7 @@ def test_a_cold_start_joins_the_first_and_waits_until_they_agree() -> None:
     assert cluster.now == pytest.approx(1.0, abs=0.11)
 
 
-def test_a_cold_start_whose_members_do_not_agree_is_no_start() -> None:
+def test_a_cold_start_fails_if_the_members_do_not_converge() -> None:
     Joiner.everybody = {}
 
     with pytest.raises(
@@ -133,7 +133,7 @@ def test_a_cold_start_whose_members_do_not_agree_is_no_start() -> None:
         Cluster(Joiner, seed=1).start(2, warm=False, within=2.0)
 
 
-def test_members_disagree_while_one_holds_another_for_what_it_is_not() -> None:
+def test_a_wrong_record_of_a_member_violates_convergence() -> None:
     cluster = toys(3)
     assert cluster.converged()
 

@@ -172,7 +172,7 @@ def test_a_command_returns_its_handle_or_waits_for_a_paused_member() -> None:
     assert cluster.machine("n1").incarnation == 3
 
 
-def test_run_until_asks_now_and_then_and_says_whether() -> None:
+def test_run_until_polls_its_condition_and_returns_the_outcome() -> None:
     cluster = toys(1)
     asked: list[float] = []
 
@@ -186,7 +186,7 @@ def test_run_until_asks_now_and_then_and_says_whether() -> None:
     assert cluster.now == pytest.approx(1.5)
 
 
-def test_the_kernel_alone_leaves_outputs_to_its_heirs() -> None:
+def test_the_network_kernel_leaves_outputs_to_subclasses() -> None:
     network = Network(1, latency=(0.0, 0.0), buffer=1)
     toy = toys(1).machine("n1")
     network.enter("n1", toy)

@@ -101,7 +101,7 @@ def state(**changes: bytes) -> bytes:
 
 
 @given(U32, NAMES | st.just(""), SOURCES, NAMES | st.just(""))
-def test_a_ping_comes_back(
+def test_a_ping_round_trips(
     sequence: int, name: str, source: Address | None, source_name: str
 ) -> None:
     data = encode_ping(sequence, name, source, source_name)
@@ -153,7 +153,7 @@ def test_a_ping_whose_source_has_no_port_is_answered_to_where_it_came_from() -> 
 
 
 @given(U32, NAMES, ADDRESSES, st.booleans(), SOURCES, NAMES | st.just(""))
-def test_an_indirect_ping_comes_back(
+def test_an_indirect_ping_round_trips(
     sequence: int,
     name: str,
     target: Address,
@@ -173,7 +173,7 @@ def test_an_indirect_ping_comes_back(
 
 
 @given(U32, st.binary(max_size=300))
-def test_an_ack_comes_back(sequence: int, payload: bytes) -> None:
+def test_an_ack_round_trips(sequence: int, payload: bytes) -> None:
     data = encode_ack(sequence, payload)
 
     assert decode_ack(data) == Ack(sequence, payload)
@@ -184,12 +184,12 @@ def test_an_ack_comes_back(sequence: int, payload: bytes) -> None:
 
 
 @given(U32)
-def test_a_nack_comes_back(sequence: int) -> None:
+def test_a_nack_round_trips(sequence: int) -> None:
     assert decode_nack(encode_nack(sequence)) == Nack(sequence)
 
 
 @given(NAMES | st.just(""))
-def test_an_error_comes_back(text: str) -> None:
+def test_an_error_round_trips(text: str) -> None:
     assert decode_error(encode_error(text)) == ErrorReply(text)
 
 
@@ -202,12 +202,12 @@ def test_suspect_and_dead_messages_round_trip(incarnation: int, name: str, sende
 
 
 @given(NODES)
-def test_an_alive_member_comes_back(member: Node) -> None:
+def test_an_alive_message_round_trips(member: Node) -> None:
     assert decode_gossip(encode_alive(member)) == member
 
 
 @given(NODES, st.sampled_from([ALIVE, SUSPECT, DEAD, LEFT]))
-def test_an_entry_of_a_push_pull_comes_back_with_its_state(member: Node, state: object) -> None:
+def test_a_push_pull_entry_round_trips_with_its_state(member: Node, state: object) -> None:
     assert isinstance(state, type(ALIVE))
     record = member.replaced(state=state, incarnation=member.incarnation)
 
@@ -345,7 +345,7 @@ def test_a_message_is_the_same_whether_it_is_remembered_or_not() -> None:
     assert decode_gossip(data) is not decode_gossip(data)  # too large to be remembered
 
 
-def test_a_memo_forgets_what_was_not_asked_for_in_a_generation() -> None:
+def test_a_memo_evicts_entries_unused_for_a_generation() -> None:
     memo: Memo[int] = Memo(2)
     memo.put(b"a", 1)
     memo.put(b"b", 2)
@@ -477,7 +477,7 @@ def test_an_entry_in_another_order_is_the_same_member() -> None:
 
 
 @given(st.binary(max_size=500))
-def test_a_compressed_message_comes_back(message: bytes) -> None:
+def test_a_compressed_message_round_trips(message: bytes) -> None:
     data = encode_compressed(message)
 
     assert decode_compressed(data, limit=len(message)) == message

@@ -37,7 +37,7 @@ def test_a_code_may_be_used_just_as_it_is_being_defined() -> None:
 
 
 @given(st.binary(max_size=2000))
-def test_any_bytes_come_back(data: bytes) -> None:
+def test_any_bytes_round_trip(data: bytes) -> None:
     assert decompress(compress(data), limit=len(data)) == data
 
 
@@ -78,7 +78,7 @@ def test_the_end_code_has_the_width_of_the_code_that_would_follow(
 
 
 @pytest.mark.parametrize("size", [254, 255, 256, 766, 1790, 3836, 3837, 3838, 3839, 8000, 30000])
-def test_bytes_without_repetition_come_back_across_every_change_of_width(size: int) -> None:
+def test_bytes_without_repetition_round_trip_across_every_code_width(size: int) -> None:
     data = random.Random(size).randbytes(size)
 
     assert decompress(compress(data), limit=size) == data
@@ -86,7 +86,7 @@ def test_bytes_without_repetition_come_back_across_every_change_of_width(size: i
 
 @pytest.mark.slow
 @given(st.integers(0, 2000), st.integers(1, 4), st.randoms(use_true_random=False))
-def test_long_repetitive_bytes_come_back(size: int, letters: int, rng: random.Random) -> None:
+def test_long_repetitive_bytes_round_trip(size: int, letters: int, rng: random.Random) -> None:
     data = bytes(rng.choices(range(letters), k=size))
 
     assert decompress(compress(data), limit=size) == data

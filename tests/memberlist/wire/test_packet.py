@@ -87,7 +87,7 @@ def test_an_empty_datagram_is_refused() -> None:
 # --- label -----------------------------------------------------------------------------------
 
 
-def test_a_label_goes_in_front_and_must_be_there() -> None:
+def test_the_label_is_a_required_prefix() -> None:
     labelled = codec(label=b"dc1")
 
     datagram = labelled.seal(ACK, crc=False)
@@ -229,7 +229,7 @@ def test_there_is_no_third_encryption_version() -> None:
 # --- compression -----------------------------------------------------------------------------
 
 
-def test_only_what_gets_smaller_is_compressed() -> None:
+def test_a_packet_is_compressed_only_if_it_shrinks() -> None:
     small = codec(compression=True)
 
     assert small.seal(LONG, crc=False) == encode_compressed(LONG)
@@ -288,7 +288,7 @@ def test_the_overhead_is_reached() -> None:
 
 
 @given(st.lists(st.binary(max_size=30), max_size=COMPOUND_PARTS_MAX))
-def test_a_compound_comes_back(parts: list[bytes]) -> None:
+def test_a_compound_round_trips(parts: list[bytes]) -> None:
     data = encode_compound(parts)
 
     assert decode_compound(data[1:]) == (parts, 0)

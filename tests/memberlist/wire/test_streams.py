@@ -150,7 +150,7 @@ MESSAGES: list[tuple[bytes, StreamMessage]] = [
 
 @pytest.mark.parametrize("step", [1, 2, 3, 7, 100, 1000, 5000, 10**6])
 @pytest.mark.parametrize(("data", "message"), MESSAGES)
-def test_a_message_comes_complete_however_it_is_cut(
+def test_a_message_is_decoded_however_it_is_split(
     data: bytes, message: StreamMessage, step: int
 ) -> None:
     target = decoder()
@@ -164,7 +164,7 @@ def test_a_message_comes_complete_however_it_is_cut(
 @pytest.mark.parametrize("version", [0, 1])
 @pytest.mark.parametrize("label", [b"", b"dc1"])
 @pytest.mark.parametrize("reply", [False, True])
-def test_all_layers_come_off_at_every_place_of_a_cut(
+def test_all_layers_are_decoded_at_every_split_position(
     compression: bool, version: int, label: bytes, reply: bool
 ) -> None:
     ring = Keyring([KEY])
@@ -336,7 +336,7 @@ def test_a_claimed_size_above_the_limit_is_refused_with_the_header(size: int) ->
 
 
 @pytest.mark.parametrize("size", [-1, 2**63, 1.5, b"1", True])
-def test_a_claimed_size_that_is_no_size_is_refused(size: object) -> None:
+def test_an_invalid_claimed_size_is_rejected(size: object) -> None:
     for kind, field in ((8, "UserMsgLen"), (6, "UserStateLen"), (6, "Nodes")):
         header = msgpack.packb({field: size}, use_bin_type=False)
 
@@ -442,9 +442,7 @@ def bad_entry(**changes: object) -> bytes:
         (b"\xc0", "bad-name"),
     ],
 )
-def test_an_entry_that_is_no_member_is_left_out_and_counted(
-    bad: bytes, reason: str, before: int
-) -> None:
+def test_an_invalid_entry_is_skipped_and_counted(bad: bytes, reason: str, before: int) -> None:
     good = [encode_node_state(node) for node in MEMBERS[:20]]
     target = decoder()
 

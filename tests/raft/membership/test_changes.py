@@ -47,7 +47,7 @@ def test_an_invalid_server_id_is_rejected(server: str) -> None:
         check_id(server)
 
 
-def test_a_number_is_no_id() -> None:
+def test_a_number_is_not_a_valid_id() -> None:
     with pytest.raises(TypeError, match="a server ID must be a string, such as 'n1', not int"):
         AddVoter(1)  # type: ignore[arg-type] # the mistake under test
 

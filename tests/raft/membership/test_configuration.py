@@ -467,7 +467,7 @@ drawn_changes = st.builds(
 
 
 @given(histories(), drawn_changes)
-def test_a_change_is_made_or_refused_and_whatever_comes_of_it_is_safe(
+def test_a_change_is_either_rejected_or_yields_a_safe_configuration(
     before: Configuration, change: Change
 ) -> None:
     try:
@@ -490,7 +490,7 @@ def test_a_configuration_survives_its_encoding(configuration: Configuration) -> 
     assert Configuration.decode(configuration.encode()) == configuration
 
 
-def test_an_encoded_configuration_looks_like_this() -> None:
+def test_the_configuration_encoding_is_stable() -> None:
     joint = THREE.apply(Change([DemoteVoter("n1"), AddWitness("w")]))
 
     assert msgpack.unpackb(joint.encode()) == [

@@ -94,7 +94,7 @@ JOINT = list(joint_configurations())
 
 
 @pytest.mark.parametrize(("voters", "outgoing"), JOINT)
-def test_a_vote_is_what_every_completion_of_it_comes_to(
+def test_a_vote_result_agrees_with_every_completion_of_the_vote(
     voters: tuple[str, ...], outgoing: tuple[str, ...]
 ) -> None:
     servers = sorted({*voters, *outgoing})
@@ -124,7 +124,7 @@ def test_the_committed_index_is_the_largest_that_a_quorum_of_each_half_has(
 
 
 @given(st.lists(st.integers(0, 9), min_size=1, max_size=12))
-def test_a_majority_of_any_size_has_reached_what_is_returned_and_nothing_higher(
+def test_the_quorum_index_is_the_highest_that_a_majority_has_reached(
     values: list[int],
 ) -> None:
     reached = quorum_reached(values)

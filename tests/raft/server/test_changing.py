@@ -293,7 +293,7 @@ def test_a_removed_member_that_refuses_entries_is_told_nothing() -> None:
     servers.check()
 
 
-def test_a_smaller_quorum_commits_what_was_waiting() -> None:
+def test_a_smaller_quorum_commits_pending_entries() -> None:
     servers = led("a", "b")
     servers["a"].change([RemoveMember("b")], servers.now)
     servers.deliver(keep=lambda m: not (isinstance(m, AppendEntriesResponse) and m.index > 3))

@@ -160,7 +160,7 @@ def test_several_writes_are_reported_by_the_last() -> None:
     assert acknowledged(drain(server)) == [2, 3, 4]
 
 
-def test_each_write_lets_go_what_waited_for_it() -> None:
+def test_each_completed_write_releases_its_waiting_outputs() -> None:
     server = machine("a", config=PLAIN)
     for index in range(1, 4):
         server.receive(append(1, prev=(index, 1), term=1), 0.0)
@@ -213,7 +213,7 @@ def test_a_local_snapshot_keeps_the_later_entries_on_disk() -> None:
     assert (persist.snapshot.index, persist.truncate_from) == (2, 0)
 
 
-def test_a_truncation_before_the_write_is_fetched_writes_only_what_is_left() -> None:
+def test_a_truncation_before_the_poll_writes_only_the_remaining_entries() -> None:
     server = machine("a", config=PLAIN)
     server.receive(append(2, 2, 2, prev=(1, 1), term=2), 0.0)
     drain(server)
@@ -278,7 +278,7 @@ def test_writes_beyond_the_limit_join_the_next_one() -> None:
 
 
 @pytest.mark.parametrize("wrong", [0, -1, 2, "1", True, None])
-def test_a_report_of_what_was_never_handed_out_is_refused(wrong: int) -> None:
+def test_acknowledging_an_unissued_write_is_rejected(wrong: int) -> None:
     server = machine("a", config=PLAIN)
     server.receive(append(1, prev=(1, 1), term=1), 0.0)
     drain(server)

@@ -114,7 +114,7 @@ def test_terms_led_are_counted() -> None:
 # --- pre-vote
 
 
-def test_grants_that_come_late_make_no_candidate_of_a_follower() -> None:
+def test_late_grants_do_not_make_a_follower_a_candidate() -> None:
     server = machine("a")
     server.campaign(0.0)
     server.receive(Heartbeat("a", "b", 1), 0.1)
@@ -126,7 +126,7 @@ def test_grants_that_come_late_make_no_candidate_of_a_follower() -> None:
 
 
 @pytest.mark.parametrize("config", [PLAIN, Config()])
-def test_a_vote_that_was_not_granted_is_none_whatever_reason_it_gives(config: Config) -> None:
+def test_a_rejected_vote_does_not_count_regardless_of_its_reason(config: Config) -> None:
     server = machine("a", config=config)
     server.campaign(0.0)
     persist_all(server)
@@ -174,7 +174,7 @@ def test_a_pre_vote_is_rejected_for_a_term_in_which_the_server_voted() -> None:
     assert answer(sent(persist_all(server))) == (2, False, Refusal.VOTED)
 
 
-def test_a_refused_pre_vote_is_no_refused_vote() -> None:
+def test_a_rejected_pre_vote_does_not_count_as_a_rejected_vote() -> None:
     server = machine("a", config=PLAIN)
     server.campaign(0.0)
 
@@ -272,7 +272,7 @@ def test_a_candidate_with_a_stale_term_learns_the_current_term() -> None:
     assert answer(sent(persist_all(server))) == (5, False, Refusal.STALE_TERM)
 
 
-def test_an_answer_to_a_vote_is_none_to_a_pre_vote() -> None:
+def test_a_vote_response_does_not_count_as_a_pre_vote_response() -> None:
     server = machine("a")
     server.campaign(0.0)
 
@@ -441,7 +441,7 @@ def test_one_of_a_lower_priority_is_refused_unless_its_log_is_longer() -> None:
     assert answer(prioritised(4)) == (2, True, Refusal.NONE)
 
 
-def test_a_priority_of_one_that_can_not_lead_counts_for_nothing() -> None:
+def test_the_priority_of_a_server_that_cannot_lead_is_ignored() -> None:
     server = machine("x", *THREE, terms=[1], config=Config(check_quorum=False, priority=9))
 
     server.receive(RequestVote("x", "b", 2, 2, 1), 0.0)
@@ -453,7 +453,7 @@ def test_a_priority_of_one_that_can_not_lead_counts_for_nothing() -> None:
 
 
 @pytest.mark.parametrize("granted", [True, False])
-def test_a_candidate_learns_what_is_committed_from_answers(granted: bool) -> None:
+def test_a_candidate_learns_the_commit_index_from_responses(granted: bool) -> None:
     """Of two servers of which one is removed, the other could else be stuck (etcd 12359)."""
     server = machine("a", terms=[1, 1])
     server.campaign(0.0)
@@ -479,7 +479,7 @@ def test_a_candidate_that_learns_of_its_removal_gives_up() -> None:
 
 
 @pytest.mark.parametrize("kind", [RequestVote, RequestPreVote])
-def test_a_voter_learns_what_is_committed_from_a_candidate_that_it_refuses(kind: type) -> None:
+def test_a_voter_learns_the_commit_index_from_a_rejected_candidate(kind: type) -> None:
     server = machine("a", terms=[1, 1, 1], config=PLAIN)
 
     server.receive(kind("a", "b", 2, 3, 1, 3, 1), 0.0)

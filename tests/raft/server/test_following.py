@@ -132,7 +132,7 @@ def test_a_follower_that_has_some_of_the_entries_appends_the_rest() -> None:
     assert persist.entries == entries(1, first=4)
 
 
-def test_a_heartbeat_commits_what_it_says() -> None:
+def test_a_heartbeat_advances_the_commit_index() -> None:
     server = machine("a", terms=[1, 1])
 
     server.receive(Heartbeat("a", "b", 1, 2, 3), 0.0)

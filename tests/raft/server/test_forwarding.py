@@ -144,7 +144,7 @@ def test_a_batch_that_was_cut_in_two_has_two_outcomes() -> None:
     ]
 
 
-def test_the_outcome_of_what_is_compacted_away_is_unknown() -> None:
+def test_the_outcome_of_a_compacted_proposal_is_unknown() -> None:
     servers = led(config=Config(forwarding=True, trailing_entries=0))
     request = servers["b"].forward([b"x"], servers.now)
     servers.deliver(keep=lambda m: not isinstance(m, ProposeResponse))

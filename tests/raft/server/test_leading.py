@@ -53,7 +53,7 @@ def test_answers_of_non_members_and_to_rounds_never_begun_are_rejected() -> None
     assert of(ReadReady, drain(servers["a"])) == []
 
 
-def test_a_server_alone_leads_and_commits() -> None:
+def test_a_single_server_becomes_leader_and_commits() -> None:
     servers = led("a")
 
     log_id = servers["a"].propose(b"x", servers.now)

@@ -127,7 +127,7 @@ def test_there_is_no_lease_in_a_term_in_which_leadership_was_transferred() -> No
     assert of(ReadReady, servers.events["a"]) == []
 
 
-def test_a_follower_may_ask_for_a_lease_and_goes_the_long_way() -> None:
+def test_a_followers_lease_read_falls_back_to_read_index() -> None:
     servers = led(config=LEASES)
 
     read = servers["b"].read(servers.now, lease=True)
@@ -136,7 +136,7 @@ def test_a_follower_may_ask_for_a_lease_and_goes_the_long_way() -> None:
     assert [ready.read for ready in of(ReadReady, servers.events["b"])] == [read]
 
 
-def test_a_lease_is_no_use_before_an_entry_of_the_term_is_committed() -> None:
+def test_a_lease_is_not_used_before_an_entry_of_the_term_is_committed() -> None:
     servers = Servers(*THREE, config=LEASES)
     servers.advance(2.0, deliver=False)
     servers.network.clear()

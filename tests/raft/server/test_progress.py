@@ -89,7 +89,7 @@ def test_a_snapshot_is_sent_from_where_it_ends() -> None:
     assert (peer.state, peer.next, peer.sending) == (PROBE, 4, None)
 
 
-def test_each_state_begins_after_what_the_follower_has() -> None:
+def test_each_state_starts_after_the_followers_match_index() -> None:
     peer = probing()
     peer.send_snapshot("a snapshot", 20)
     peer.acknowledged(8)

@@ -104,7 +104,7 @@ def test_a_conflict_is_found_by_terms_not_one_by_one() -> None:
 @pytest.mark.parametrize(
     ("hint", "hint_term", "first"), [(6, 0, 7), (3, 1, 4), (0, 0, 1), (2, 0, 3), (-5, 0, 1)]
 )
-def test_where_to_look_next_is_the_followers_hint(hint: int, hint_term: int, first: int) -> None:
+def test_the_next_probe_follows_the_followers_hint(hint: int, hint_term: int, first: int) -> None:
     server = leader(terms=[1, 1, 1, 4, 4, 4], term=4, answered=False)
 
     refuse(server, 7, hint, hint_term)
@@ -121,7 +121,7 @@ def test_an_old_rejection_changes_nothing() -> None:
     assert state(server) == ("probe", 0, 5)
 
 
-def test_a_late_rejection_does_not_go_below_what_was_acknowledged() -> None:
+def test_a_late_rejection_does_not_go_below_the_match_index() -> None:
     server = leader(terms=[1, 1, 1])
     assert state(server) == ("replicate", 5, 6)
 
@@ -234,7 +234,7 @@ def test_what_may_be_lost_is_found_out_by_a_message_without_entries() -> None:
     assert batches(to("b", server)) == [(3, 3)]
 
 
-def test_an_unreachable_follower_is_probed_from_what_it_has() -> None:
+def test_an_unreachable_follower_is_probed_from_its_match_index() -> None:
     server = leader()
     server.propose(b"x", 0.0)
     drain(server)
@@ -247,7 +247,7 @@ def test_an_unreachable_follower_is_probed_from_what_it_has() -> None:
     assert state(server) == ("probe", 2, 3)
 
 
-def test_a_follower_says_why_it_does_not_advance() -> None:
+def test_the_status_explains_why_a_follower_does_not_advance() -> None:
     server = full_window()
     assert (
         server.status().peers[0].waiting_for
@@ -287,7 +287,7 @@ def test_any_response_counts_as_contact_with_a_follower(answer: Message) -> None
     assert [peer.silent_for for peer in server.status().peers] == [0.0, 0.7]
 
 
-def test_a_silent_follower_is_said_to_be_so() -> None:
+def test_a_silent_follower_is_reported_as_silent() -> None:
     server = leader()
 
     server.handle_timeout(1.5)
@@ -298,7 +298,7 @@ def test_a_silent_follower_is_said_to_be_so() -> None:
     )
 
 
-def test_nothing_holds_up_a_follower_that_has_everything() -> None:
+def test_an_up_to_date_follower_waits_for_nothing() -> None:
     assert leader().status().peers[0].waiting_for == ""
 
 

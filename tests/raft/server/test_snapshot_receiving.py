@@ -70,7 +70,7 @@ def give(server: Raft, message: InstallSnapshot) -> list[tuple[int, bool]]:
     return [(answer.offset, answer.refused) for answer in answers]
 
 
-def test_a_write_from_before_a_snapshot_counts_for_nothing_after_it() -> None:
+def test_a_write_from_before_a_snapshot_is_ignored_after_it() -> None:
     server = machine("a", config=PLAIN)
     server.receive(AppendEntries("a", "b", 2, 1, 1, entries(*[2] * 11, first=2)), 0.0)
     [early] = of(Persist, drain(server))
@@ -135,7 +135,7 @@ def test_the_sender_of_chunks_counts_as_a_live_leader() -> None:
     assert (server.next_timeout() or 0.0) >= 9.0
 
 
-def test_a_snapshot_of_just_what_is_committed_is_acknowledged() -> None:
+def test_a_snapshot_at_the_commit_index_is_acknowledged() -> None:
     server = machine("a", terms=[3] * 8, commit=9)
 
     server.receive(chunk(0, 99), 0.0)

@@ -133,7 +133,7 @@ def test_a_restarted_receivers_response_is_handled_immediately_after_silence() -
     assert offsets(state) == [0]
 
 
-def test_an_offset_outside_of_it_says_nothing() -> None:
+def test_an_out_of_range_offset_is_ignored() -> None:
     state = sending()
 
     assert not state.acknowledged(96, 0.0)

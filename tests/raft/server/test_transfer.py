@@ -147,12 +147,12 @@ def test_a_transfer_to_an_ineligible_server_is_rejected(to: str, why: str) -> No
         servers["a"].transfer(to, servers.now)
 
 
-def test_a_follower_without_a_leader_can_not_pass_a_wish_on() -> None:
+def test_a_follower_without_a_leader_cannot_forward_a_transfer_request() -> None:
     with pytest.raises(NotLeader):
         Servers(*THREE)["a"].transfer("b", 100.0)
 
 
-def test_a_wish_that_can_not_be_granted_is_rejected() -> None:
+def test_an_impossible_transfer_request_is_rejected() -> None:
     servers = led()
 
     servers["a"].receive(TransferLeadership("a", "b", 0, "x"), servers.now)

@@ -80,7 +80,7 @@ def test_a_session_is_called_by_the_index_at_which_it_was_opened() -> None:
     assert len(replica.sessions) == 1
 
 
-def test_a_command_that_stands_in_the_log_twice_is_executed_once() -> None:
+def test_a_duplicate_command_in_the_log_is_executed_once() -> None:
     replica = Replica()
     command = Command(replica.register(), 1, 1, b"x")
 

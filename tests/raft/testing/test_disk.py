@@ -61,7 +61,7 @@ def test_an_unsynced_write_is_not_durable() -> None:
     assert kept(found) == [(1, 1), (1, 2)]
 
 
-def test_a_crash_leaves_some_first_part_of_what_was_not_synced() -> None:
+def test_a_crash_leaves_a_prefix_of_the_unsynced_writes() -> None:
     left = set()
     for seed in range(30):
         found = disk(persist(1, entries(1)))
@@ -90,7 +90,7 @@ def test_an_own_snapshot_discards_all_but_the_trailing_entries() -> None:
     assert found.covers(0, 0)
 
 
-def test_a_leaders_snapshot_takes_the_place_of_what_differs() -> None:
+def test_a_leaders_snapshot_replaces_conflicting_entries() -> None:
     found = disk(
         persist(1, entries(1, 1, 1, 1, 1)),
         persist(
@@ -133,7 +133,7 @@ def test_the_applications_own_state_is_kept() -> None:
     assert found.state == b"state"
 
 
-def test_a_liar_loses_what_was_durable() -> None:
+def test_a_lying_disk_loses_durable_data() -> None:
     found = disk(persist(1, entries(1, 1)))
 
     found.lose(1)

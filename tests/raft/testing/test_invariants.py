@@ -140,7 +140,7 @@ def test_two_leaders_in_a_term_are_found(world: World) -> None:
         world.step("b", role=Role.LEADER, term=2)
 
 
-def test_a_server_that_leads_the_same_term_in_two_lives_is_found(world: World) -> None:
+def test_leading_the_same_term_across_a_restart_is_detected(world: World) -> None:
     world.step("a", role=Role.LEADER, term=2)
     world.born("a")
 
@@ -369,7 +369,7 @@ def snapshot(index: int, term: int, data: bytes = b"state") -> Snapshot:
     return Snapshot(index, term, ABC, 1, data)
 
 
-def test_a_snapshot_of_what_is_not_committed_is_found(world: World) -> None:
+def test_a_snapshot_of_uncommitted_entries_is_detected(world: World) -> None:
     world.commit(1, 1)
 
     with breaks("state-machine-safety", "at the snapshot's index has term 1"):
@@ -507,7 +507,7 @@ def test_configurations_that_may_come_into_force_are_known(world: World) -> None
 # --- reads
 
 
-def test_a_read_that_misses_what_was_known_is_found(world: World) -> None:
+def test_a_stale_read_is_detected(world: World) -> None:
     world.commit(1, 1, 1)
     world.checks.applied("a", entries(1, 1))
     world.checks.applied("b", entries(1))
@@ -555,7 +555,7 @@ def test_a_vote_that_leaves_late_is_right(world: World) -> None:
     world.send("a", Heartbeat("b", "a", 3))
 
 
-def test_a_candidate_that_claims_what_is_not_durable_is_found(world: World) -> None:
+def test_a_vote_request_for_entries_that_are_not_durable_is_detected(world: World) -> None:
     world.write("a", entries(1))
     world.write("a", entries(1, first=2), term=2, voted_for="a", synced=False)
     world.machines["a"].say(role=Role.CANDIDATE, term=2)
@@ -571,7 +571,7 @@ def test_a_candidate_that_claims_what_is_not_durable_is_found(world: World) -> N
     world.send("a", RequestVote("b", "a", 2, 2, 1))
 
 
-def test_an_acknowledgement_of_what_is_not_durable_is_found(world: World) -> None:
+def test_an_acknowledgement_of_entries_that_are_not_durable_is_detected(world: World) -> None:
     world.write("a", entries(1, 1))
     world.write("a", entries(1, first=3), synced=False)
     world.send("a", AppendEntriesResponse("b", "a", 1, False, 2))

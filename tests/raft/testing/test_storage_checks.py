@@ -355,6 +355,6 @@ def test_entries_after_the_snapshot_do_not_matter() -> None:
     assert essence(long) == essence(short)
 
 
-def test_a_seed_is_no_source_of_chance() -> None:
+def test_a_seed_is_not_accepted_as_an_rng() -> None:
     with pytest.raises(TypeError, match=r"rng must be a Random, such as Random\(1\), not int"):
         check_crashes(lambda disk: WalStorage(disk, log_id=LOG), 1, lives=1)  # type: ignore[arg-type]

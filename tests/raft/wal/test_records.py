@@ -49,7 +49,7 @@ def test_a_preamble_contains_version_log_id_and_segment_number() -> None:
 
 
 @pytest.mark.parametrize("position", range(PREAMBLE_BYTES))
-def test_a_damaged_preamble_is_none(position: int) -> None:
+def test_a_damaged_preamble_decodes_to_none(position: int) -> None:
     damaged = bytearray(encode_preamble(LOG, 7))
     damaged[position] ^= 1
 
@@ -71,7 +71,7 @@ def test_a_record_survives(kind: RecordKind, body: bytes, number: int, durable: 
 
 
 @pytest.mark.parametrize("position", range(HEADER_BYTES))
-def test_a_damaged_head_is_none(position: int) -> None:
+def test_a_damaged_header_decodes_to_none(position: int) -> None:
     damaged = bytearray(encode_record(RecordKind.PERSIST, b"body", 1, 0, 5))
     damaged[position] ^= 0x80
 

@@ -476,7 +476,7 @@ def test_a_damaged_record_that_a_later_one_knows_to_be_durable_is_corruption() -
 
 @pytest.mark.slow
 @pytest.mark.parametrize("step", [0, 1, 31, 50])
-def test_no_byte_of_what_is_durable_can_change_unseen(step: int) -> None:
+def test_any_change_to_a_durable_byte_is_detected(step: int) -> None:
     log = log_of([persist(1, 1)], [persist(2, 1), persist(3, 1, term=2)])
     durable = len(log) - HEADER_BYTES  # the last mark was not synced
 

@@ -208,7 +208,7 @@ def test_nothing_is_released_before_a_segment_was_begun() -> None:
 # --- what may go
 
 
-def test_a_segment_goes_once_a_durable_snapshot_covers_it() -> None:
+def test_a_segment_is_deleted_once_a_durable_snapshot_covers_it() -> None:
     writer = begun()
     writer.append(some(1, b"a", b"b"))
     writer.begin_segment()
@@ -222,7 +222,7 @@ def test_a_segment_goes_once_a_durable_snapshot_covers_it() -> None:
     assert writer.release(trailing=0) == ()
 
 
-def test_segments_go_from_the_front_only() -> None:
+def test_segments_are_deleted_oldest_first() -> None:
     writer = begun()
     writer.append(some(1, b"a", b"b", b"c"))
     for first in (2, 3):
@@ -235,7 +235,7 @@ def test_segments_go_from_the_front_only() -> None:
     assert writer.release(trailing=0) == ()
 
 
-def test_no_segment_goes_before_the_next_is_durable() -> None:
+def test_no_segment_is_deleted_before_the_next_is_durable() -> None:
     recovered = Recovered(
         HardState(1), SnapshotMarker(5, 1, ONE, 1, 0, 0), NO_ENTRIES, None, LOG, 9, {1: 3, 2: 4}
     )
@@ -293,7 +293,7 @@ def test_a_log_survives_a_crash_after_any_operation(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_no_flipped_bit_takes_away_what_was_reported(seed: int) -> None:
+def test_a_flipped_bit_never_silently_loses_acknowledged_writes(seed: int) -> None:
     rng = Random(seed)
     lives = []
     for _ in range(10):
@@ -374,7 +374,7 @@ def test_a_driver_that_keeps_all_rules_loses_nothing() -> None:
         (7, WalWriter, "release", release_all),
     ],
 )
-def test_a_driver_that_breaks_a_rule_loses_what_it_reported(
+def test_a_driver_that_breaks_a_rule_loses_acknowledged_writes(
     rule: int, owner: type, name: str, breach: object, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(owner, name, breach)

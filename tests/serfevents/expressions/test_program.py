@@ -88,7 +88,7 @@ def test_a_repeat_is_so_many_times(least: int, most: int | None, expected: set[s
     assert words(repeated(one(A), least, most, counted=True), 3) == expected
 
 
-def test_repeats_of_what_may_be_empty_come_to_an_end() -> None:
+def test_repeats_of_a_possibly_empty_expression_terminate() -> None:
     optional = repeated(one(A), 0, 1, counted=False)
 
     assert words(repeated(optional, 0, None, counted=False), 2) == {"", "a", "aa"}
@@ -121,7 +121,7 @@ def test_the_piece_of_most_copies_counts_for_what_it_is_part_of() -> None:
             repeated(whole, 2, 2, counted=True)
 
 
-def test_no_copies_at_all_are_no_copies_of_anything() -> None:
+def test_a_zero_repeat_has_no_instructions() -> None:
     none = repeated(repeated(one(A), 600, 600, counted=True), 0, 0, counted=True)
 
     assert none.copies == 1

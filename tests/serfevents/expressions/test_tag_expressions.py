@@ -169,7 +169,7 @@ def test_a_search_that_is_too_costly_is_given_up(expression: str) -> None:
     assert not compiled.search("b")
 
 
-def test_sets_of_characters_count_for_what_they_cost() -> None:
+def test_character_sets_count_towards_the_step_limit() -> None:
     letters = "".join(chr(code) for code in range(0x4E00, 0x4E00 + 160))
     sets = "".join(f"[^{chr(0x5E00 + number)}]?" for number in range(1000))
 
@@ -210,7 +210,7 @@ TEXTS = st.lists(
 
 
 @given(WELL_FORMED | SOUP, TEXTS)
-def test_re2_says_the_same(expression: str, texts: list[str]) -> None:
+def test_matching_agrees_with_re2(expression: str, texts: list[str]) -> None:
     re2 = pytest.importorskip("re2", reason="google-re2 is not installed")
     options = re2.Options()
     options.log_errors = False

@@ -60,7 +60,7 @@ def replay_vectors() -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("case", replay_vectors(), ids=lambda case: repr(case["file"][:30]))
-def test_a_file_adds_up_to_what_serf_makes_of_it(case: dict[str, Any]) -> None:
+def test_a_file_restores_the_same_state_as_in_serf(case: dict[str, Any]) -> None:
     restored = read(case["file"].encode(), rejoin_after_leave=case["rejoin_after_leave"])
 
     addresses = {

@@ -116,7 +116,7 @@ def test_a_relay_to_nowhere_is_written_without_an_address() -> None:
 
 
 @pytest.mark.parametrize("port", [-1, 0, 65536])
-def test_a_relay_to_a_port_that_is_none_has_no_address(port: int) -> None:
+def test_a_relay_with_an_invalid_port_has_no_address(port: int) -> None:
     wire = b"\x09\x81\xa8DestAddr\x82\xa2IP\xa4\x7f\x00\x00\x01\xa4Port"
     wire += (port % 2**64).to_bytes(8, "big").join((b"\xd3", b""))
 

@@ -129,7 +129,7 @@ def test_the_events_of_a_state_are_limited_in_size() -> None:
     assert refused(wire, events_size_max=329) == "too-large"
 
 
-def test_a_header_may_not_claim_what_is_not_there() -> None:
+def test_a_header_may_not_claim_more_than_the_available_data() -> None:
     many = struct.pack(">I", 2**32 - 1)
 
     assert refused(b"\x02\xdf" + many) == "too-large"

@@ -429,7 +429,7 @@ def test_an_error_is_reported_while_another_thread_keeps_running() -> None:
 
 
 @pytest.mark.slow
-def test_sleep_holds_up_the_program_and_not_its_node() -> None:
+def test_sleep_blocks_the_program_but_not_its_node() -> None:
     def program(name: str, address: str, *others: str) -> None:
         with server(name, address, others) as node, node.lock(name, ttl=1.0) as lock:
             time.sleep(5.0)

@@ -78,7 +78,7 @@ def test_cons_has_every_field_that_clients_parse_and_can_be_reset(server, client
     assert re.fullmatch(r"datadir_size: [1-9]\d*\nlogdir_size: \d+\n", word(server.port, "dirs"))
 
 
-def test_session_limits_of_minus_one_stand_for_the_defaults(server):
+def test_session_limits_of_minus_one_select_the_defaults(server):
     for asked, granted in ((1, 4000), (10**6, 40_000)):
         with Client(server.port, timeout=asked) as client:
             assert client.timeout == granted

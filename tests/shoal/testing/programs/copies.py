@@ -14,7 +14,7 @@ from tests.shoal.testing.programs.servers import revision, server
 
 
 async def reload(name: str) -> None:
-    """Loads the configuration again whenever it changes."""
+    """Reloads the configuration whenever it changes."""
     async with server(name) as node:
 
         async def change() -> None:
@@ -32,7 +32,7 @@ async def reload(name: str) -> None:
 
 
 async def registry(name: str) -> None:
-    """Registers itself, and knows which others can be used."""
+    """Registers a service, and tracks the other available services."""
     async with server(name) as node:
 
         async def register() -> None:
@@ -53,7 +53,7 @@ async def registry(name: str) -> None:
 
 
 async def logins(name: str) -> None:
-    """Whoever has logged in is known on the next page."""
+    """Stores logins so that the next request recognises the user."""
     async with server(name) as node:
         while True:
             session = f"sessions/{uuid4().hex}"
@@ -64,7 +64,7 @@ async def logins(name: str) -> None:
 
 
 async def flags(name: str) -> None:
-    """Changes a setting of its own in a document that all share."""
+    """Updates this host's setting in a shared document."""
     async with server(name) as node:
         for version in count():
             seen = await node.get("flags")

@@ -27,7 +27,7 @@ async def jobs(name: str) -> None:
 
 
 async def invoices(name: str) -> None:
-    """Whoever has the lock numbers the next invoices."""
+    """The lock's holder assigns the next invoice numbers."""
     async with server(name) as node:
         while True:
             with suppress(shoal.LockLost, shoal.Conflict):
@@ -42,7 +42,7 @@ async def invoices(name: str) -> None:
 
 
 async def heir(name: str) -> None:
-    """A leader counts in memory, and goes on where the last one ended."""
+    """A leader counts in memory, continuing from the previous leader's count."""
     async with server(name) as node:
         while True:
             with suppress(shoal.LockLost, shoal.Conflict):
@@ -57,7 +57,7 @@ async def heir(name: str) -> None:
 
 
 async def standby(name: str) -> None:
-    """One works, and the others only once it has ended."""
+    """One host is active; a standby takes over only after that host has stopped."""
     async with server(name) as node:
         while True:
             with suppress(shoal.LockLost):
@@ -69,7 +69,7 @@ async def standby(name: str) -> None:
 
 
 async def lease(name: str) -> None:
-    """Leads for three seconds at a time, by a key that lives as long."""
+    """Holds leadership for three seconds at a time, using a key with that TTL."""
     async with server(name) as node:
         while True:
             until = time.monotonic() + 3.0
@@ -84,7 +84,7 @@ async def lease(name: str) -> None:
 
 
 async def primary(name: str) -> None:
-    """One is the primary, and all follow it."""
+    """Elects one primary, which all hosts follow."""
     async with server(name) as node:
 
         async def follow() -> None:
@@ -107,7 +107,7 @@ async def primary(name: str) -> None:
 
 
 async def reports(name: str) -> None:
-    """Writes a report for every five seconds, whoever is there to do it."""
+    """Writes a report for every five-second interval, on any available host."""
     async with server(name) as node:
         while True:
             with suppress(shoal.LockLost, shoal.Conflict):
@@ -121,7 +121,7 @@ async def reports(name: str) -> None:
 
 
 async def upgrade(name: str) -> None:
-    """Brings the data from version to version, each step once."""
+    """Migrates the data through successive versions, applying each step once."""
     async with server(name) as node:
         while True:
             with suppress(shoal.LockLost, shoal.StoreRefused):

@@ -15,7 +15,7 @@ from tests.shoal.testing.programs.servers import number, revision, server
 
 
 async def licences(name: str) -> None:
-    """Two at a time may use a licence."""
+    """At most two hosts use a licence at a time."""
     async with server(name) as node:
         while True:
             last = await node.get("licences")
@@ -32,7 +32,7 @@ async def licences(name: str) -> None:
 
 
 async def rate(name: str) -> None:
-    """All together send three messages in ten seconds, and no more."""
+    """Limits all hosts together to three messages in ten seconds."""
     async with server(name) as node:
         while True:
             window = int(time.time()) // 10
@@ -45,7 +45,7 @@ async def rate(name: str) -> None:
 
 
 async def rounds(name: str) -> None:
-    """All work in rounds: nobody begins one before all have ended the last."""
+    """No host begins a round before all hosts have finished the previous round."""
     async with server(name) as node:
         last = await node.get(f"rounds/{name}")
         ended = number(last)
@@ -60,7 +60,7 @@ async def rounds(name: str) -> None:
 
 
 async def maintenance(name: str) -> None:
-    """One server at a time is out of service, and brought back before the next."""
+    """Takes one server at a time out of service, and restores it before the next."""
     async with server(name) as node:
         while True:
             out = await node.get("out")
@@ -76,7 +76,7 @@ async def maintenance(name: str) -> None:
 
 
 async def exports(name: str) -> None:
-    """Two exports at a time, each in a slot of its own."""
+    """Runs two exports at a time, each in a separate slot."""
     async with server(name) as node:
 
         async def export(slot: int) -> None:

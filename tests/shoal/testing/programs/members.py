@@ -9,7 +9,7 @@ import shoal
 
 
 async def backends(name: str) -> None:
-    """Knows the version of each server, which changes while it runs."""
+    """Tracks each server's version, which changes while the server runs."""
     async with shoal.Member(name, join=["n1", "n2", "n3"], tags={"version": "1"}) as member:
         events = member.events()  # before the list, or what comes between would be missed
         versions = {peer.name: peer.tags["version"] for peer in member.members}

@@ -12,7 +12,7 @@ from tests.shoal.testing.programs.servers import number, revision, server
 
 
 async def counter(name: str) -> None:
-    """Everybody takes numbers, and no two get the same."""
+    """Allocates numbers that are unique across all hosts."""
     async with server(name) as node:
         while True:
             last = await node.get("count")
@@ -24,7 +24,7 @@ async def counter(name: str) -> None:
 
 
 async def tickets(name: str) -> None:
-    """Reserves ten numbers at a time, and gives them out without asking again."""
+    """Reserves ten numbers at a time, and issues them without further requests."""
     async with server(name) as node:
         while True:
             last = await node.get("reserved")
@@ -51,7 +51,7 @@ async def accounts(name: str) -> None:
 
 
 async def visits(name: str) -> None:
-    """Each server counts its visitors, and goes on after a restart."""
+    """Each server counts its visitors, and resumes the count after a restart."""
     async with server(name) as node:
         last = await node.get(f"visits/{name}")
         for visitor in count(number(last) + 1):
@@ -61,7 +61,7 @@ async def visits(name: str) -> None:
 
 
 async def journal(name: str) -> None:
-    """Everybody writes into one journal, and reads all of it, line by line."""
+    """Every host appends to one journal and reads all of its lines."""
     async with server(name) as node:
         read = ""
         while True:

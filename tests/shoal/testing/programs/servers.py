@@ -7,16 +7,16 @@ from kvstore.entry import Entry
 
 
 def server(name: str, patience: float = 30.0) -> shoal.Node:
-    """Return a server of three."""
+    """Return one server of a three-server cluster."""
     others = ["n1", "n2", "n3"]
     return shoal.Node(name, directory=name, join=others, expect=3, patience=patience)
 
 
 def revision(seen: Entry | None) -> int:
-    """Return what a key's revision must still be when we write it."""
+    """Return the revision for a compare-and-set of an entry, or 0 if the key is absent."""
     return 0 if seen is None else seen.mod_revision
 
 
 def number(seen: Entry | None, start: int = 0) -> int:
-    """Return the number that a key has."""
+    """Return an entry's value as an integer, or `start` if the key is absent."""
     return start if seen is None else int(seen.value)

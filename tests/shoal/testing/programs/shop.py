@@ -30,7 +30,7 @@ async def bank(name: str) -> None:
 
 
 async def payments(name: str) -> None:
-    """Charges each order; the bank executes a charge once, however often it gets its number."""
+    """Charges each order. The bank deduplicates charges by their number."""
     async with server(name) as node:
         await fill(node, "orders")
         while True:
@@ -67,7 +67,7 @@ async def trips(name: str) -> None:
 
 
 async def cards(name: str) -> None:
-    """Pays thirty at a time by cards that have a hundred."""
+    """Makes payments of thirty with cards that have a balance of one hundred."""
     async with server(name) as node:
         while True:
             card = f"cards/{randrange(40)}"

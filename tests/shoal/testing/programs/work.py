@@ -15,14 +15,14 @@ from tests.shoal.testing.programs.servers import number, revision, server
 
 
 async def fill(node: shoal.Node, prefix: str, value: bytes = b"") -> None:
-    """Have thirty keys, once."""
+    """Create thirty keys, only once."""
     with suppress(shoal.StoreRefused):
         tasks = [Put(f"{prefix}/{task:02}", value) for task in range(30)]
         await node.transact(Put(f"filled/{prefix}", b"", cas=0), *tasks)
 
 
 async def queue(name: str) -> None:
-    """Everybody works on a queue, and no task is lost."""
+    """All hosts process one queue without losing a task."""
     async with server(name) as node:
         await fill(node, "tasks")
         while True:
@@ -36,7 +36,7 @@ async def queue(name: str) -> None:
 
 
 async def mailer(name: str) -> None:
-    """Everybody writes letters, and one sends them."""
+    """Every host writes letters, and one host sends them."""
     async with server(name) as node:
 
         async def write() -> None:
@@ -59,7 +59,7 @@ async def mailer(name: str) -> None:
 
 
 async def questions(name: str) -> None:
-    """Each asks another something, waits for the answer, and asks the next."""
+    """Each host sends a request to another, and awaits the response before the next."""
     async with server(name) as node:
 
         async def answer() -> None:
@@ -84,7 +84,7 @@ async def questions(name: str) -> None:
 
 
 async def shards(name: str) -> None:
-    """Six shards are divided among the servers, and each shard counts on."""
+    """Divides six shards among the servers; each shard maintains a counter."""
     async with server(name) as node:
         while True:
             alive = sorted(peer.name for peer in node.members)
