@@ -357,6 +357,10 @@ class Queues(Model[tuple[Hashable, ...], QueueInput, Any]):
         """Return False for an enqueue, whose output is ignored, and True for a dequeue."""
         return not isinstance(request, Enqueue)
 
+    def is_pure(self, request: QueueInput, output: Any) -> bool:  # noqa: ARG002 - as in `Model`
+        """Return False: even a dequeue that returns None may have removed an enqueued None."""
+        return False
+
     def step(
         self, state: tuple[Hashable, ...], request: QueueInput, output: Any
     ) -> tuple[bool, tuple[Hashable, ...]]:
