@@ -12,6 +12,7 @@ import shutil
 import signal
 import sys
 import threading
+import traceback
 from collections.abc import Callable, Sequence
 from multiprocessing.connection import wait
 from pathlib import Path
@@ -46,7 +47,7 @@ def check_all(
     forks = [_fork(look, seeds[number::count]) for number in range(1, count)]
     pending = [pipe for _, pipe in forks]
     results: list[_T] = []
-    failed: list[int] = []
+    failed: list[tuple[int, str]] = []
     try:
         for seed in seeds[::count]:
             failed += _collect(pending, results, 0.0)
@@ -62,11 +63,11 @@ def check_all(
             os.waitpid(process, 0)
             for left in Path(gettempdir()).glob(f"{directory_prefix(process)}*"):
                 shutil.rmtree(left, ignore_errors=True)
-    for seed in failed:
+    for seed, error in failed:
         check(seed)
         raise AssertionError(
             f"seed {seed} fails or passes depending on the seeds that ran before it: "
-            "the test keeps state between runs"
+            f"the test keeps state between runs. The error in the worker process was:\n{error}"
         )
     return results
 
@@ -82,7 +83,8 @@ def _processes(seeds: int) -> int:
 def _fork(look: Callable[[int], object], seeds: Sequence[int]) -> tuple[int, int]:
     """Fork a child process that runs `seeds`; return its PID and the read end of a pipe.
 
-    The child writes either the list of results or the first failing seed to the pipe.
+    The child writes to the pipe either the list of results, or the first failing seed and its
+    traceback.
     """
     reading, writing = os.pipe()
     process = os.fork()
@@ -96,7 +98,7 @@ def _fork(look: Callable[[int], object], seeds: Sequence[int]) -> tuple[int, int
             try:
                 results.append(look(seed))
             except BaseException:  # noqa: BLE001 - the parent repeats the seed
-                outcome = seed
+                outcome = seed, traceback.format_exc()
                 break
         with os.fdopen(writing, "wb") as pipe:
             pickle.dump(outcome, pipe)
@@ -104,8 +106,8 @@ def _fork(look: Callable[[int], object], seeds: Sequence[int]) -> tuple[int, int
         os._exit(0)
 
 
-def _collect(pending: list[int], results: list[_T], timeout: float | None) -> list[int]:
-    """Add the results of finished child processes to `results`; return their failed seeds."""
+def _collect(pending: list[int], results: list[_T], timeout: float | None) -> list[tuple[int, str]]:
+    """Add the results of finished child processes to `results`; return their failures."""
     failed = []
     for pipe in cast("list[int]", wait(pending, timeout)):
         pending.remove(pipe)
@@ -116,7 +118,7 @@ def _collect(pending: list[int], results: list[_T], timeout: float | None) -> li
                 raise ChildProcessError(
                     "a worker process was killed before it reported its seeds"
                 ) from None
-        if isinstance(outcome, int):
+        if isinstance(outcome, tuple):
             failed.append(outcome)
         else:
             results += outcome
