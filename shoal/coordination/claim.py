@@ -289,6 +289,8 @@ class Claim(Ticket):
         if self.recheck >= RECHECK_MAX or not store.has_current_watches:
             return await store.wait_for_change(selection, after, self.recheck, matches)
 
+        timer: asyncio.TimerHandle
+
         def check_watch() -> None:
             nonlocal timer
             if store.has_current_watches:

@@ -342,6 +342,8 @@ class SimulatedRequests(StoreClient):
         answer: asyncio.Future[Answer] = loop.create_future()
         request = world.request(self._name, to, kind, data, lambda found: resolve(answer, found))
 
+        timer: asyncio.TimerHandle
+
         def check_connection() -> None:
             nonlocal timer
             if not self._over and request.is_open():
