@@ -76,6 +76,10 @@ class Lock:
         """Return whether the lock is held."""
         return self._lock.locked()
 
+    def _at_fork_reinit(self) -> None:
+        """Reset the lock in a forked process. `logging` calls this for the lock of each handler."""
+        self._lock, self._waiters = _thread.allocate_lock(), []
+
     def __enter__(self) -> bool:
         return self.acquire()
 

@@ -15,6 +15,7 @@ import shoal
 from raft import Entries, HardState, Persist
 from shoal.disk import LogDirectory
 from shoal.testing.sim.fault_plan import Fault
+from shoal.testing.sim.process import outside
 from tests.shoal.testing.support import simulate, story
 
 
@@ -96,11 +97,10 @@ def test_an_atomic_replace_needs_both_syncs(syncs_file, syncs_directory, possibl
 
 
 @pytest.mark.slow
-def test_a_lost_replace_brings_back_a_file_that_the_process_never_opened(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    Path("state").write_text("old")
-
+def test_a_lost_replace_brings_back_a_file_that_the_process_never_opened():
     def replace():
+        with outside():  # as if the test had prepared the file
+            Path("state").write_text("old")
         Path("next").write_text("new")
         sync("next")
         Path("next").replace("state")

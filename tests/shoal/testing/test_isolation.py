@@ -230,3 +230,21 @@ def test_a_nodes_log_records_reach_only_the_handlers_of_its_own_process():
         assert any("the leader is" in line for line in lines)
         assert {line.partition(":")[0] for line in lines} == {name}
     assert len(logs) == 3
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
+@pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
+def test_a_handler_from_a_simulation_does_not_block_logging_in_a_forked_process():
+    handlers = []
+    simulate(lambda: handlers.append(logging.StreamHandler()), seconds=1)
+
+    child = os.fork()
+    if not child:
+        thread = threading.Thread(target=logging.getLogger, args=["forked"], daemon=True)
+        thread.start()
+        thread.join(10)
+        os._exit(thread.is_alive())
+
+    assert handlers
+    assert os.waitpid(child, 0)[1] == 0
