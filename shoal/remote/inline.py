@@ -1,4 +1,4 @@
-"""Starts a request on a blocking caller's thread, which saves four thread switches.
+"""Runs a blocking API call's coroutine on the calling thread, to save four thread switches.
 
 The coroutine makes blocking calls while `is_inline()` is true. When the coroutine needs an event
 loop, for example after a failure, it awaits `move_to_loop()`. The background thread then runs the
@@ -22,7 +22,7 @@ is_inline = _inline.get
 
 @coroutine
 def move_to_loop() -> Generator[None, None, None]:
-    """If the coroutine is running inline, suspend it so that an event loop runs the rest."""
+    """If `run_inline` is running this coroutine, suspend it so that an event loop runs the rest."""
     if is_inline():
         yield
 

@@ -24,22 +24,24 @@ from shoal.node.wire.tls import TlsStream
 from shoal.remote.base import CLOSED, RemoteStore, Tls
 from shoal.remote.url import Url
 
-#: Seconds to wait for a member that is starting, and seconds between connection attempts.
+#: `START` is the maximum time in seconds to retry a cluster member that refuses connections, and
+#: `AGAIN` is the pause in seconds between the attempts.
 START, AGAIN = 10.0, 0.1
 
 #: Seconds between updates of the server list. The first updates come sooner, because newly started
 #: servers may not have discovered each other yet.
 REFRESH = 5.0
 
-#: Seconds after which the next address is tried while the previous one has not responded.
+#: The time in seconds to wait for a member's response before also querying the next address.
 STAGGER = 0.25
 
-#: Maximum number of addresses that one update tries.
+#: The maximum number of live members that one update of the server list queries, in addition to the
+#: addresses in the URL.
 CANDIDATES_MAX = 8
 
 
 class ShoalServers(ShoalStore, RemoteStore):
-    """The servers of a Shoal cluster; see `connect` for the arguments."""
+    """A client of a Shoal cluster's key-value store; see `connect` for the arguments."""
 
     def __init__(self, name: str, url: Url, timeout: float, key: bytes | None, tls: Tls) -> None:
         super().__init__(name, self._running_client)
@@ -68,7 +70,7 @@ class ShoalServers(ShoalStore, RemoteStore):
         )
 
     async def _fetch(self, address: Address) -> tuple[dict[str, ServerInfo], list[Address]]:
-        """Return the servers that a member knows, and the addresses of the live members."""
+        """Query the member at `address`; return the store servers and live members' addresses."""
         nodes = await list_remote_members(address, key=self._key, patience=min(self._timeout, 5.0))
         members = [decode_member(node) for node in nodes]
         return known_servers(members), [it.address for it in members if it.status is Status.ALIVE]
@@ -90,20 +92,23 @@ class ShoalServers(ShoalStore, RemoteStore):
         self.spawn(self._refresh())
 
     async def disconnect(self) -> None:
-        """Close the session and the connections."""
+        """Close the Raft client session and the connections to the servers."""
         if self._connection is not None:
             await self._connection.close(CLOSED)
 
     async def send_read(self, request: bytes, kind: RequestKind, wait: float = 0.0) -> bytes:
-        """Send an encoded read from the background thread."""
+        """Send an encoded read request, using the background I/O thread; return the response."""
         return await self.run(super().send_read(request, kind, wait))
 
     async def send_write(self, request: bytes) -> bytes:
-        """Send an encoded command from the background thread."""
+        """Send an encoded write command, using the background I/O thread; return the response."""
         return await self.run(super().send_write(request))
 
     async def skip_lost_revisions(self) -> list[str]:
         """Advance the store's revision beyond every revision that a lost cluster may have issued.
+
+        Call this method when restoring a backup into a new cluster, so that revisions and fencing
+        tokens that the old (lost) cluster issued are not issued again.
 
         Returns:
             The names of the servers that prevent the change, because they are unreachable or run a
@@ -173,7 +178,10 @@ class ShoalServers(ShoalStore, RemoteStore):
 
 
 def _encrypting(key: bytes | None, tls: Tls) -> Callable[[ServerInfo], TlsStream | None]:
-    """Return a function that encrypts a connection to a server."""
+    """Return a function that creates the TLS stream for a connection to a server.
+
+    The function returns None if the connection is not to be encrypted.
+    """
     if key is None and tls is None:
         return lambda _: None
     # Import lazily, because importing `cryptography` takes longer than a short command.

@@ -1,13 +1,13 @@
-"""The backend for `etcd://` and `etcds://`.
+"""The etcd client that `connect` uses for `etcd://` and `etcds://` URLs.
 
 | module | contents |
 |---|---|
 | store.py | `EtcdStore`: reads, writes and leases |
-| requests.py, results.py | between the commands of `kvstore` and etcd's messages |
+| requests.py, results.py | conversion of `kvstore` commands to etcd requests, and of responses |
 | watches.py | all watches of a client, on one stream |
-| endpoints.py | failover, authentication, and which requests may be repeated |
+| endpoints.py | failover, authentication, and which requests may be retried |
 | transport.py | the interface to the network |
-| dialer.py, grpc_channel.py, grpc_calls.py | its implementation on `grpcio` |
+| dialer.py, grpc_channel.py, grpc_calls.py | the `grpcio` implementation of transport.py |
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 def make_store(
     name: str, url: Url, timeout: float, tls: Tls, login: tuple[str, str] | None
 ) -> RemoteStore:
-    """Return the backend for a URL; see `connect` for the arguments."""
+    """Return an unopened `EtcdStore` for a URL; see `connect` for the arguments."""
     if tls is not None and url.scheme != "etcds":
         raise ValueError(f"tls= needs the scheme etcds://, but the URL is {url}")
     with needs_extra():

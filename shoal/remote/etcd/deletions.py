@@ -1,7 +1,8 @@
 """The recent deletions in a lock's wait queue, received through one long-lived etcd watch.
 
-A watch for each wait would cost two stream requests and several reads. With this log, a contender
-needs no request between the write of its ticket and the deletion of its ticket.
+A separate watch for each wait would cost two requests on the watch stream and several reads. With
+this log of deletions, a contender for a lock sends no request between creating its key in the wait
+queue and deleting that key.
 """
 
 from __future__ import annotations
@@ -17,16 +18,19 @@ from shoal.coordination.store import Deletions
 from shoal.engine.mailbox import resolve
 from shoal.remote.etcd.watches import Subscription, WatchStream
 
-#: The number of deletions that a log keeps. The watch is cancelled after this many deletions
-#: without a waiter, because the watch then costs more than it saves.
+#: The number of deletions that a log keeps. The log's watch is cancelled when more deletions than
+#: this arrive while no task is waiting, because an unused watch only adds traffic.
 EVENTS_MAX: Final = 32
 
 
 class EtcdDeletionLog:
-    """A `DeletionLog` that the contenders of one client share; used on the background thread only.
+    """The recent deletions under one key prefix, received through an etcd watch.
+
+    All of a client's contenders for the same lock share one log. Use the log only on the background
+    I/O thread.
 
     Args:
-        subscribe: Starts a watch of the deletions after the current revision.
+        subscribe: A function that starts a watch for deletions after etcd's current revision.
     """
 
     def __init__(
@@ -108,7 +112,7 @@ class EtcdDeletionLog:
             stream.cancel(subscription)
 
     def close_if_unused(self) -> bool:
-        """Cancel the watch if no contender has used the log since the previous call.
+        """Cancel the log's watch if `wait` has not been in use since this method last ran.
 
         Return whether the log was unused.
         """

@@ -1,4 +1,7 @@
-"""Opens channels through `grpcio`. `shoal.testing` substitutes a simulated `Dialer`."""
+"""The `Dialer`, which opens gRPC channels to etcd endpoints.
+
+In a simulation, `shoal.testing` replaces this class with a simulated dialer.
+"""
 
 from __future__ import annotations
 
@@ -28,10 +31,11 @@ def needs_extra() -> Iterator[None]:
 
 
 class Dialer:
-    """Opens channels through `grpcio`.
+    """Opens gRPC channels to etcd endpoints, using `grpcio`.
 
     Attributes:
-        is_thread_safe: Whether calls may bypass the background thread.
+        is_thread_safe: Whether any thread may make calls on the channels. If false, all calls must
+            run on the background I/O thread.
     """
 
     is_thread_safe = True
@@ -48,12 +52,15 @@ class Dialer:
         return timeout
 
     def open(self, address: Address) -> Channel:
-        """Return a channel, which connects at its first use."""
+        """Return a gRPC channel to `address`. The channel connects when it is first used."""
         return self._channel(address, self._pem)
 
 
 def read_certificates(tls: object) -> tuple[bytes | None, ...]:
-    """Return the certificate authority, the client's certificate and its key, each in PEM."""
+    """Return the PEM contents of the CA certificate, client certificate and private key files.
+
+    An item of the result is None if `tls` does not specify the corresponding file.
+    """
     files = () if tls is None else (tls,) if isinstance(tls, str | PathLike) else tls
     if not isinstance(files, tuple | list) or len(files) not in {0, 1, 3}:
         raise TypeError(

@@ -2,7 +2,7 @@
 
 All requests go to the current endpoint. An endpoint becomes current only if it has completed a
 linearizable read since its last failure. A write is retried only if the error proves that etcd did
-not propose the write.
+not propose the write to Raft.
 """
 
 from __future__ import annotations
@@ -38,12 +38,12 @@ WRITE_TIME: Final = 10.0
 #: The timeout in seconds for password authentication.
 LOGIN_TIME: Final = 5.0
 
-#: Seconds between two rounds over all endpoints.
+#: The pause in seconds after every endpoint has failed, before the endpoints are tried again.
 RETRY_PAUSE: Final = 0.1
 
 
 class Method(NamedTuple):
-    """A method of etcd, and the class of its responses."""
+    """The gRPC path of an etcd API method, and the protobuf class of the method's responses."""
 
     path: str
     response: Any
@@ -68,7 +68,7 @@ _REJECTIONS: Final = frozenset(
     {"INVALID_ARGUMENT", "NOT_FOUND", "OUT_OF_RANGE", "PERMISSION_DENIED", "FAILED_PRECONDITION"}
 )
 
-#: Errors that etcd returns before it proposes a write.
+#: Prefixes of the error messages that etcd returns before proposing a write to Raft.
 _NOT_PROPOSED: Final = (
     "etcdserver: no leader",
     "etcdserver: too many requests",
@@ -96,7 +96,8 @@ class Link:
     Attributes:
         address: The endpoint's address.
         channel: The connection.
-        metadata: The headers of each request, with the authentication token.
+        metadata: The gRPC headers sent with each request, including the authentication token, if
+            any.
     """
 
     def __init__(self, address: Address, channel: Channel) -> None:
@@ -105,7 +106,7 @@ class Link:
         self.metadata = _REQUIRE_LEADER
 
     async def call(self, method: Method, request: bytes, timeout: float) -> Any:
-        """Call a method once."""
+        """Call a gRPC method without retries, and return the decoded response."""
         response = await self.channel.call(method.path, request, self.metadata, timeout)
         try:
             return method.response.FromString(response)
@@ -117,8 +118,8 @@ class Endpoints:
     """Sends requests to a healthy endpoint, from any event loop.
 
     Attributes:
-        link: The current endpoint; None after a failure.
-        timeout: Seconds after which a request fails.
+        link: The connection to the current endpoint, or None until a healthy endpoint is found.
+        timeout: The timeout in seconds of a request, including all of its retries.
         responses: The number of successful requests.
     """
 
@@ -144,14 +145,14 @@ class Endpoints:
         self._probe_time = ATTEMPT_TIME
 
     def describe_errors(self) -> str:
-        """Return the last error of each endpoint."""
+        """Return a message that lists each endpoint's address and most recent error."""
         return "; ".join(
             f"{format_address(each)}: {self._errors.get(each, 'no response')}"
             for each in self._addresses
         )
 
     async def call(self, method: Method, request: bytes, *, is_repeatable: bool) -> Any:
-        """Return the response to a request.
+        """Send a request, retrying and failing over where safe, and return the response.
 
         Raises:
             RpcError: etcd has rejected the request.
@@ -192,7 +193,11 @@ class Endpoints:
         raise NoAnswer(self.describe_errors(), sent=is_sent)
 
     def fail(self, link: Link, error: RpcError) -> None:
-        """Stop using a link. The next request renews the token or chooses another endpoint."""
+        """Stop using `link` after `error`, if `link` is the current connection.
+
+        If the error concerns the authentication token, the next request authenticates again at the
+        same endpoint. Otherwise the next request tries the next endpoint.
+        """
         if self.link is link:
             self.link = None
             self._errors[link.address] = error.text
@@ -201,7 +206,7 @@ class Endpoints:
                 LOGGER.info("%s: %s: %s", self._store.name, format_address(link.address), error)
 
     async def connect(self, timeout: float) -> Link | None:
-        """Wait for a healthy endpoint; return None after `timeout`.
+        """Return a connection to a healthy endpoint, or None if `timeout` seconds pass first.
 
         Call this on the background thread.
 
@@ -225,7 +230,11 @@ class Endpoints:
         return self.link
 
     async def _try_all(self) -> Refused | None:
-        """Try each endpoint once, until one works."""
+        """Try each endpoint at most once, and make the first healthy endpoint the current one.
+
+        Return a `Refused` error if etcd rejects the credentials or requires missing credentials,
+        and None otherwise.
+        """
         for _ in self._addresses:
             address = self._addresses[self._next % len(self._addresses)]
             if address not in self._channels:

@@ -1,9 +1,9 @@
 """Unary calls of `grpcio` with less overhead than its public wrappers.
 
-The wrappers create several objects for each call, and `grpc.aio` also creates a task. That costs 15
-to 25 % of the CPU time of a small request, so the callers here use the Cython channel directly.
-That channel's interface is private. Each caller therefore checks the interface once, and falls back
-to the public API if the interface has changed.
+The wrappers create several objects for each call, and `grpc.aio` also creates a task. This overhead
+is 15 to 25 % of the CPU time of a small request, so `BlockingCaller` and `AsyncCaller` directly use
+the Cython channel object inside `grpcio`. The Cython channel's interface is private. Both classes
+therefore check the interface once, and fall back to the public API if the interface has changed.
 """
 
 from __future__ import annotations
@@ -42,7 +42,9 @@ def _make_error(code: str, details: str | None) -> RpcError:
 
 
 def _call_options(channel: Any) -> tuple[int | None, ...] | None:
-    """Return the trailing arguments that the installed Cython channel's `call` requires.
+    """Return the arguments to pass after the deadline to grpcio's private `_channel.call`.
+
+    The number of arguments depends on the installed version of `grpcio`.
 
     Return None if the channel's interface is not recognised.
     """
@@ -58,7 +60,7 @@ def _call_options(channel: Any) -> tuple[int | None, ...] | None:
 def _run_batch(
     channel: Any, path: str, request: bytes, metadata: Metadata, timeout: float
 ) -> bytes:
-    """Make a blocking call on the Cython channel."""
+    """Make a blocking unary call through grpcio's private Cython API; return the response."""
     core = grpc._cython.cygrpc  # noqa: SLF001
     message, status = core.ReceiveMessageOperation(0), core.ReceiveStatusOnClientOperation(0)
     operations = (
@@ -98,7 +100,7 @@ def _can_run_batch() -> bool:
 
 
 class BlockingCaller:
-    """Makes calls that block the calling thread."""
+    """Makes unary gRPC calls that block the calling thread."""
 
     def __init__(self, channel: Any) -> None:
         self._channel = channel
@@ -122,7 +124,7 @@ class AsyncCaller:
 
     One local timer enforces the timeouts of all calls. A gRPC deadline would add a header to each
     call, and a timer on both the client and the server. When a call times out, this class cancels
-    the call, which notifies the server.
+    the call, and gRPC notifies the server of the cancellation.
     """
 
     def __init__(self, channel: Any) -> None:

@@ -1,8 +1,8 @@
-"""A `Channel` on `grpcio`.
+"""The `grpcio` implementation of `Channel`, the connection to one etcd endpoint.
 
 `grpc.aio` is the fastest API for an event loop, but does not support several loops in one process.
-Only the main thread's loop therefore uses `grpc.aio`. Other loops, including Shoal's, use the
-threaded API.
+Only the main thread's loop therefore uses `grpc.aio`. Other event loops, including the loop of
+Shoal's background I/O thread, use the thread-based API of `grpcio`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from shoal.remote.etcd.transport import Metadata, RpcError, Stream
 from shoal.remote.inline import is_inline
 
 #: The maximum response size in bytes. The limit is high because one watch response may contain up
-#: to 1,000 revisions. Listings are paged, and so stay small.
+#: to 1,000 revisions. Range reads are paginated, so their responses stay small.
 RESPONSE_MAX: Final = 2**31 - 1
 
 #: The maximum number of stream messages queued for the event loop.
@@ -51,7 +51,8 @@ class GrpcChannel:
 
     Args:
         address: The endpoint.
-        pem: The certificate authority, certificate and private key for TLS; None without TLS.
+        pem: The CA certificate, client certificate and private key in PEM format, each of which may
+            be None. If `pem` itself is None, TLS is disabled.
     """
 
     def __init__(self, address: Address, pem: tuple[bytes | None, ...] | None) -> None:

@@ -46,12 +46,12 @@ def lease_of(session: str) -> int | None:
 
 
 def session_of(lease: int) -> str:
-    """Return a lease's ID as `etcdctl` prints it; "" for no lease."""
+    """Convert an etcd lease ID to a session ID: 16 hexadecimal digits, or "" for lease 0."""
     return f"{lease & (2**64 - 1):016x}" if lease else ""
 
 
 def bounds(selection: Range | Count | DeleteRange | Check) -> tuple[bytes, bytes]:
-    """Return the `key` and the `range_end` of a selection."""
+    """Return etcd's `key` and `range_end` fields for the key range that a command selects."""
     if selection.prefix is not None:
         if selection.start is not None or selection.end is not None:
             raise ValueError("pass either `prefix`, or `start` and `end`, but not both")
@@ -70,7 +70,7 @@ def bounds(selection: Range | Count | DeleteRange | Check) -> tuple[bytes, bytes
 
 
 def range_request(read: Get | Range | Count, *, stale: bool = False) -> Any:
-    """Return the request for a read."""
+    """Return etcd's `RangeRequest` for a read command; `stale` makes the read serializable."""
     if isinstance(read, Get):
         return pb.RangeRequest(key=encode_key(read.key), revision=read.revision, serializable=stale)
     key, end = bounds(read)
@@ -169,16 +169,17 @@ def conditions(operation: object) -> Iterator[Check]:
 
 
 def guarded(operations: Sequence[object]) -> list[int]:
-    """Return the positions of the operations that have conditions."""
+    """Return the indexes of the operations that are a `Check` or have `cas` or `if_version`."""
     return [at for at, each in enumerate(operations) if next(conditions(each), None) is not None]
 
 
 class TxnBuilder:
     """Builds the request for a transaction.
 
-    etcd has no conditions on single operations. A branch that contains conditional operations
-    therefore becomes a nested transaction. The nested transaction runs the branch if all conditions
-    are true. Otherwise it reads the keys whose conditions failed.
+    etcd has no conditions on single operations. A `then` or `otherwise` branch that contains
+    conditional operations therefore becomes a nested transaction. The nested transaction runs the
+    branch if all conditions are true. If a condition is false, the nested transaction instead reads
+    the keys whose conditions failed.
 
     Attributes:
         leases: Maps each TTL in milliseconds to a lease ID.

@@ -59,7 +59,10 @@ def event(message: Any) -> Event:
 
 
 def read_result(read: Get | Range | Count, response: Any, revision: int) -> Result:
-    """Return the result of a read at the store's `revision`."""
+    """Convert etcd's `RangeResponse` to the `kvstore` result of `read`.
+
+    The result reports `revision`, the store's current revision, unless `read` specifies a revision.
+    """
     revision = read.revision or revision
     if isinstance(read, Get):
         kvs = response.kvs
@@ -79,7 +82,7 @@ def read_result(read: Get | Range | Count, response: Any, revision: int) -> Resu
 
 
 def put_result(put: Put, lease: int, response: Any, revision: int) -> PutOk:
-    """Convert etcd's response to a `Put` that was applied at `revision`.
+    """Build a `PutOk` from etcd's `PutResponse`; the put was applied at `revision`.
 
     `lease` is the ID of the lease that implements the key's TTL, if the key has a TTL.
     """
@@ -96,7 +99,7 @@ def put_result(put: Put, lease: int, response: Any, revision: int) -> PutOk:
 
 
 class TxnReader:
-    """Converts etcd's response to a request that `TxnBuilder` has built.
+    """Converts the response of a transaction built by `TxnBuilder` into a `kvstore` result.
 
     Args:
         leases: Maps each TTL in milliseconds to a lease ID.
@@ -115,7 +118,11 @@ class TxnReader:
         self._revision = revision
 
     def read(self, txn: Txn, response: Any) -> TxnOk | TxnFailed | None:
-        """Return the result, or None if nothing was applied and the request must be rebuilt."""
+        """Return the transaction's result, or None if the transaction must be rebuilt and resent.
+
+        None means that nothing was applied, because the request assumed wrongly whether the key of
+        a conditional `Delete` exists.
+        """
         operations = txn.then if response.succeeded else txn.otherwise
         responses = response.responses
         if guarded(operations):

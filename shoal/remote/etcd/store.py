@@ -28,16 +28,18 @@ from shoal.remote.etcd.transport import RpcError
 from shoal.remote.etcd.watches import Subscription, WatchStream
 from shoal.remote.url import Url
 
-#: Maximum seconds for which `open` tries the endpoints.
+#: The maximum time in seconds that `EtcdStore.open` waits for a healthy endpoint.
 CONNECT_TIME = 10.0
 
 #: Seconds between two checks of the current endpoint and of the watches.
 CHECK_INTERVAL: Final = 2.0
 
-#: The number of keys in a listing's first page, and the target size of later pages in bytes.
+#: The number of keys in the first page of a paginated range read, and the target size of later
+#: pages in bytes.
 FIRST_PAGE, PAGE_BYTES = 256, 4 << 20
 
-#: The maximum attempts of a request that restarts after a concurrent change or a compaction.
+#: The maximum number of attempts for a request that restarts after a concurrent change or a
+#: compaction.
 ATTEMPTS: Final = 10
 
 _HANDSHAKE: Final = {
@@ -48,12 +50,16 @@ _HANDSHAKE: Final = {
 
 _REPLACED: Final = "the store was replaced by a store with a different history"
 
-#: A transaction that needs no permission and changes nothing, but passes through the log.
+#: A transaction that needs no permission and changes nothing, but is committed through the Raft
+#: log.
 _EMPTY: Final[bytes] = pb.TxnRequest(success=[{"request_txn": {}}]).SerializeToString()
 
 
 class EtcdStore(RemoteStore):
-    """An etcd cluster; see `connect` for the arguments. A session is a lease."""
+    """A client of an etcd cluster; see `connect` for the arguments.
+
+    Each store session is implemented as an etcd lease.
+    """
 
     resolves_writes = False
     has_deletion_logs = True
@@ -84,7 +90,7 @@ class EtcdStore(RemoteStore):
         self._endpoints.close()
 
     async def _monitor(self) -> None:
-        """Periodically probe an idle endpoint, and maintain the watch stream.
+        """Periodically probe the current endpoint if it is idle, and cancel unused watches.
 
         Without the probe, a watch would never detect an endpoint that has failed silently.
         """
@@ -197,7 +203,7 @@ class EtcdStore(RemoteStore):
             selection = evolve(selection, after=found.next, revision=found.revision)
 
     async def select(self, selection: Range, *, stale: bool = False) -> tuple[Sequence[Entry], int]:
-        """Read a selection in pages, all at one revision.
+        """Read a key range in pages, all at one revision; return the entries and the revision.
 
         If that revision is compacted during the read, the read restarts at the current revision,
         unless the selection specifies a revision.
@@ -246,7 +252,7 @@ class EtcdStore(RemoteStore):
             raise StoreRefused(error.text, results.refusal(None, error)) from None
 
     def line_prefix(self, kind: str, name: str) -> str:
-        """Return the key prefix under which the contenders for `name` queue.
+        """Return the key prefix of the wait queue of a lock, election, semaphore or barrier.
 
         Locks and elections use the same prefix as etcd's own recipes.
         """
@@ -257,7 +263,10 @@ class EtcdStore(RemoteStore):
     # --- leases
 
     async def _grant(self, milliseconds: int) -> int:
-        """Grant a lease. A retry is harmless, because an unused lease expires."""
+        """Grant a lease with a TTL of `milliseconds`, rounded up to seconds; return its ID.
+
+        Retrying the request is harmless, because an unused lease expires.
+        """
         request = pb.LeaseGrantRequest(TTL=-(-milliseconds // 1000))
         return int((await self._checked(endpoints.GRANT, request)).ID)
 
@@ -267,7 +276,7 @@ class EtcdStore(RemoteStore):
         return requests.session_of(await self._grant(round(ttl * 1000)))
 
     async def renew_session(self, session: str) -> bool:
-        """Renew a lease; return whether it exists."""
+        """Renew the session's lease; return False if the lease has expired or was revoked."""
         request = pb.LeaseKeepAliveRequest(ID=requests.lease_of(session))
         for _ in range(ATTEMPTS):
             response = await self._checked(endpoints.KEEP_ALIVE, request)
@@ -279,7 +288,7 @@ class EtcdStore(RemoteStore):
         raise NoAnswer("the leader changed during every attempt to renew the lease", sent=True)
 
     async def lease_ttl(self, session: str) -> float | None:
-        """Return the seconds for which a lease was granted; None if it has expired."""
+        """Return the TTL in seconds with which a lease was granted, or None if it has expired."""
         request = pb.LeaseTimeToLiveRequest(ID=requests.lease_of(session))
         response = await self._checked(endpoints.TIME_TO_LIVE, request)
         return None if response.TTL < 0 else float(response.grantedTTL)
@@ -287,7 +296,10 @@ class EtcdStore(RemoteStore):
     # --- watches
 
     def _current_stream(self) -> WatchStream | None:
-        """Return the stream to the current endpoint; None while there is no endpoint."""
+        """Return the watch stream to the current endpoint, opening the stream if necessary.
+
+        Return None if no endpoint is currently known to be healthy.
+        """
         stream, link = self._stream, self._endpoints.link
         if link is not None and (stream is None or stream.end or stream.link is not link):
             if stream is not None:
@@ -298,11 +310,12 @@ class EtcdStore(RemoteStore):
     async def _subscribe(
         self, selection: tuple[bytes, bytes], after: int | None, *, only_deletions: bool = False
     ) -> tuple[WatchStream, Subscription]:
-        """Return a subscription that etcd has confirmed.
+        """Create an etcd watch, wait for etcd's confirmation, and return the stream and watch.
 
         Raises:
-            NoAnswer: The endpoint has failed.
-            StoreRefused: The user may not read the keys.
+            NoAnswer: No endpoint is healthy, or the endpoint failed before confirming the watch.
+            StoreRefused: etcd rejected the watch, for example because the user lacks read
+                permission.
         """
         self.check_running()
         await self._endpoints.connect(self._endpoints.timeout)
@@ -363,7 +376,10 @@ class EtcdStore(RemoteStore):
         return events, Position(position, frozenset({f"{subscription.header.cluster_id:x}"}))
 
     async def _check_history(self, subscription: Subscription, after: Position) -> None:
-        """Raise `WatchLost` unless a new subscription will get every change after a position."""
+        """Raise `WatchLost` if a new watch would miss changes made since the position `after`.
+
+        Changes are missed if etcd has compacted them, or if the cluster was replaced.
+        """
         header = subscription.header
         if after.origin and f"{header.cluster_id:x}" not in after.origin:
             raise WatchLost(_REPLACED)
@@ -399,9 +415,10 @@ class EtcdStore(RemoteStore):
     ) -> int | None:
         """Wait for a change; see `Store.wait_for_change`.
 
-        If a watch starts at a past revision, etcd sends its events only every 100 ms. That interval
-        would delay each handoff of a lock. A single key is therefore watched from the current
-        revision, and a read detects earlier changes.
+        If a watch starts at a past revision, etcd sends its events only every 100 ms. This delay
+        would slow down every handoff of a lock to the next waiter. A single key is therefore
+        watched from the current revision, and a separate read detects changes between the revision
+        `after` and the start of the watch.
         """
         bounds = requests.bounds(selection)
         if bounds[1] or selection.start is None:

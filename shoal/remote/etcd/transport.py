@@ -9,11 +9,11 @@ Metadata: TypeAlias = tuple[tuple[str, str], ...]
 
 
 class RpcError(Exception):
-    """A call has failed.
+    """A gRPC call has failed, or a gRPC stream has ended.
 
     Attributes:
         code: The name of gRPC's status code, such as "UNAVAILABLE".
-        text: The message of the server or of gRPC.
+        text: The error message, from the etcd server or from the gRPC library.
         is_sent: Whether the server may have received the request.
     """
 
@@ -40,7 +40,11 @@ class Channel(Protocol):
     def call(
         self, path: str, request: bytes, metadata: Metadata, timeout: float
     ) -> Awaitable[bytes]:
-        """Call a method, on any event loop; raise `RpcError` if the call fails."""
+        """Call the unary gRPC method at `path`, and return the serialized response.
+
+        The call may be made on any event loop. `timeout` is in seconds. A failed call raises
+        `RpcError`.
+        """
 
     def stream(
         self, path: str, metadata: Metadata, receive: Callable[[bytes | RpcError], None]

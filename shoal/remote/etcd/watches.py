@@ -1,8 +1,9 @@
 """All watches of a client, on one stream to the current endpoint.
 
-`Store.changes` is a request for the next changes after a position. A `Subscription` outlives that
-request for a few seconds, so that the next request from the same position reuses the subscription.
-If a subscription fails, the next request creates a new subscription from the request's position.
+Each call of `Store.changes` returns the next changes after a given revision. The etcd watch
+(`Subscription`) that serves the call stays open for a few seconds after the call returns, so that a
+call that continues from the returned revision can reuse the watch. If a watch fails, the next call
+creates a new watch that starts after the revision passed to that call.
 """
 
 from __future__ import annotations
@@ -23,11 +24,12 @@ from shoal.remote.etcd.transport import RpcError
 
 WATCH: Final = "/etcdserverpb.Watch/Watch"
 
-#: Seconds for which a subscription without a reader is kept.
+#: The time in seconds for which an etcd watch stays open after `Store.changes` last used it.
 IDLE_TIME: Final = 5.0
 
 #: The maximum size of a subscription's event buffer, in bytes. If the buffer overflows, the
-#: subscription is cancelled, and the reader resumes from etcd's history.
+#: subscription is cancelled, and a later `Store.changes` call fetches the remaining events through
+#: a new watch.
 BUFFER_MAX: Final = 16 << 20
 
 _PROGRESS: Final[bytes] = pb.WatchRequest(progress_request={}).SerializeToString()
@@ -39,10 +41,11 @@ class Subscription:
     Attributes:
         selection: The watch's `key` and `range_end`.
         revision: The revision up to which all events were received.
-        header: The header of etcd's confirmation; None until the watch is confirmed.
-        events: The events that were received and not yet taken.
+        header: The header of etcd's response to the watch creation request; None until that
+            response arrives.
+        events: The events that were received and that `take` has not yet returned.
         end: The reason why the subscription ended; None while it is active.
-        is_compacted: Whether the subscription ended because etcd no longer has the events.
+        is_compacted: Whether the subscription ended because etcd compacted the requested revisions.
         on_response: Called after each response, and when the stream ends.
     """
 
@@ -83,10 +86,12 @@ class Subscription:
 
 
 class WatchStream:
-    """The subscriptions at one endpoint; used on the background thread only.
+    """A gRPC stream to one etcd endpoint, which carries all of the client's watches.
+
+    Use the stream only on the background I/O thread.
 
     Attributes:
-        link: The endpoint.
+        link: The connection to the endpoint.
         end: Why the stream has ended; None while it is open.
     """
 
@@ -104,7 +109,7 @@ class WatchStream:
     def subscribe(
         self, selection: tuple[bytes, bytes], after: int | None, *, only_deletions: bool = False
     ) -> Subscription:
-        """Subscribe to the changes after a revision; None means the current revision."""
+        """Watch a key range for changes after the revision `after` (None: the current one)."""
         subscription = Subscription(selection, after or 0)
         start = 0 if after is None else after + 1
         create = pb.WatchCreateRequest(
@@ -121,13 +126,16 @@ class WatchStream:
     def park(self, subscription: Subscription, position: int) -> None:
         """Keep a subscription for reuse by `resume`, for `IDLE_TIME` seconds.
 
-        The subscription's reader has received all events up to the revision `position`.
+        `position` is the revision up to which the caller has consumed the subscription's events.
         """
         idle = self._idle.setdefault((subscription.selection, position), [])
         idle.append((subscription, self._loop.time() + IDLE_TIME))
 
     def resume(self, selection: tuple[bytes, bytes], position: int) -> Subscription | None:
-        """Return the subscription that `park` stored for this selection and position, or None."""
+        """Remove and return a subscription that `park` kept for this key range and revision.
+
+        Return None if there is no such subscription.
+        """
         if not (idle := self._idle.get((selection, position))):
             return None
         subscription = idle.pop()[0]
@@ -136,14 +144,17 @@ class WatchStream:
         return subscription
 
     def cancel(self, subscription: Subscription) -> None:
-        """End a subscription. Its buffered events can still be taken."""
+        """End a subscription. `Subscription.take` still returns the buffered events."""
         subscription.end = subscription.end or RpcError("CANCELLED", "the watch was cancelled")
         if subscription.id is not None and self._active.pop(subscription.id, None) is not None:
             cancel = pb.WatchRequest(cancel_request={"watch_id": subscription.id})
             self._stream.send(cancel.SerializeToString())
 
     def maintain(self) -> None:
-        """Cancel subscriptions that have been idle too long, and request a progress report."""
+        """Cancel subscriptions unused for `IDLE_TIME`, and request a progress notification.
+
+        Close the stream if it has had no subscription since the previous call.
+        """
         now = self._loop.time()
         for key, idle in tuple(self._idle.items()):
             while idle and idle[0][1] <= now:
@@ -210,11 +221,12 @@ class WatchStream:
         subscription.wake()
 
     def _advance(self, revision: int) -> None:
-        """Handle a progress report.
+        """Handle etcd's watch progress notification, which reports `revision`.
 
-        In older etcd releases, a report can overtake events. A subscription therefore advances to a
-        report's revision only after a second report confirms it. The second report must arrive at
-        least one second later, with no event in between.
+        In older etcd releases, a notification can arrive before events with lower revisions. A
+        subscription's `revision` therefore advances to the reported revision only when a second
+        notification arrives. The second notification must arrive at least one second later, with no
+        event in between.
         """
         now = self._loop.time()
         if now >= self._progress_at + 1.0:
