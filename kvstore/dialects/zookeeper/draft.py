@@ -1,7 +1,7 @@
 """The effects of a transaction on ZooKeeper's tree, before they are written to the store.
 
-Each request sees the effects of the earlier requests. The errors, and the order of the checks, are
-ZooKeeper's.
+Each request sees the effects of the earlier requests. Requests are validated in the same order as
+in ZooKeeper, and fail with the same errors.
 
 Source: ZooKeeper PrepRequestProcessor.java (pRequest2Txn), DataTree.java (createNode, deleteNode,
 setData).
@@ -47,12 +47,13 @@ _SEQUENCE_WIDTH: Final = 10
 
 
 class Draft:
-    """A transaction that is being built.
+    """A transaction in progress, which buffers its changes to znodes without changing the store.
 
     Args:
-        store: The store with the tree.
-        session: The owner of ephemeral nodes that are created.
-        time: The time of the transaction, in milliseconds.
+        store: The store that holds the znodes.
+        session: The ID of the session that will own the ephemeral nodes that the transaction
+            creates.
+        time: The timestamp for `ctime` and `mtime`, in milliseconds.
         extended_types: Whether nodes may have a time to live.
 
     Attributes:
@@ -89,7 +90,7 @@ class Draft:
         assert_never(request)
 
     def size(self, path: str) -> int:
-        """Return the size of a node's data after the requests so far."""
+        """Return the size in bytes of a znode's data in this draft; 0 if the znode is absent."""
         node = self._node(path) if is_path(path) else None
         return 0 if node is None else node.stat.dataLength
 

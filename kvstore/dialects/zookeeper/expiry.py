@@ -1,8 +1,8 @@
 """Tracks the containers and TTL nodes that may be due for deletion.
 
-Candidates are found from the store's changes, so a tick spends no time on nodes that are not due.
-If `Expiry` was not notified of some changes to the store, `Expiry` recovers by scanning all
-containers and TTL nodes once.
+`Expiry` finds the candidates by observing each change to the store, so `Zookeeper.tick` does not
+need to examine nodes that cannot have expired. If `Expiry` was not notified of some changes to the
+store, `Expiry` recovers by scanning all containers and TTL nodes once.
 
 Source: ZooKeeper ContainerManager.java (getCandidates).
 """
@@ -29,7 +29,7 @@ from kvstore.store import Store
 
 
 class Expiry:
-    """Tracks the nodes of a store that are candidates for expiry."""
+    """Tracks the container and TTL znodes that may have expired."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -42,7 +42,10 @@ class Expiry:
         self._deadlines: list[tuple[int, str]] = []
 
     def notice(self, applied: Applied) -> None:
-        """Record an applied command; call this once for each command, in order."""
+        """Update the expiry candidates from the changes of a command that the store has applied.
+
+        Call this method once for each command, in order.
+        """
         changes = applied.changes
         if self._noticed is None or not changes:
             return
@@ -72,11 +75,12 @@ class Expiry:
         return bool(self._deadlines) and self._deadlines[0][0] < time
 
     def due(self, time: int, limit: int | None = None) -> list[str]:
-        """Return the paths of the expired nodes, in order.
+        """Return the sorted paths of the container and TTL znodes that have expired at `time`.
 
         Args:
-            time: Logical time in milliseconds.
-            limit: The maximum number of paths. The remaining paths are returned by a later call.
+            time: The current time in milliseconds, on the same clock as the znodes' `mtime`.
+            limit: The maximum number of paths, or None for no limit. The remaining paths are
+                returned by a later call.
         """
         end = self._store.state.tree.history.sequence
         if self._noticed != end:
@@ -92,7 +96,10 @@ class Expiry:
         return due
 
     def _is_over(self, path: str, time: int) -> bool:
-        """Return whether a node has expired. Record the deadline of an unexpired TTL node."""
+        """Return whether the container or TTL znode at `path` has expired at `time`.
+
+        For a childless TTL znode that has not expired, also record its deadline.
+        """
         lasts = lifetime(self._store, path)
         if not lasts or has_children(self._store, path):
             # Deleting the node's last child adds the node to `_suspects` again.

@@ -1,23 +1,25 @@
 """How ZooKeeper's nodes are represented in the store.
 
-A node is stored as several keys, from which every field of ZooKeeper's stat can be derived. The
-stat is therefore also correct after a session ends, on replicas and in restored snapshots. For the
-node /a/b:
+A node is stored as several keys, from which every field of ZooKeeper's stat can be derived. Because
+the stat is derived from the keys alone, it remains correct after a session ends, on replicas and in
+restored snapshots. For the node /a/b:
 
-- "/a/b", the data key, holds only the data, so that the other dialects can read the data unchanged.
-  The key changes only when the data is set. The key's create and mod revisions are czxid and mzxid,
-  and its version counts the transactions that set the data. `_flags` describes the key's flags. The
-  data key of an ephemeral node is owned by the node's session.
+- "/a/b", the data key, holds only the data, so that the store's other APIs, such as the etcd
+  dialect, can read the data as an ordinary value. The key changes only when the data is set. The
+  key's create and mod revisions are czxid and mzxid, and its version counts the transactions that
+  set the data. `_flags` describes the key's flags. The data key of an ephemeral node is owned by
+  the node's session.
 - "/a//b", the birth key, is written once when the node is created, and is deleted with the node.
-  The keys below "/a//" therefore represent the children of /a, and the revision of their last
-  change is the pzxid of /a. The birth key holds ctime and `Node.lifetime`, which marks containers
-  and TTL nodes. The birth key has the same owner as the data key, so both are deleted when the
-  owning session ends.
+  The keys with the prefix "/a//" therefore represent the children of /a, and the revision of the
+  last change to any of those keys is the pzxid of /a. The birth key holds ctime and
+  `Node.lifetime`, which marks containers and TTL nodes. The birth key is owned by the same session
+  as the data key, so both are deleted when the owning session ends.
 - "/a/b//" exists once the node has had a child. The key's flags count all children ever created.
   This count is ZooKeeper's hidden counter, which numbers sequential nodes and determines cversion.
-- "expiring/a/b" lists the node as a container or TTL node, so that a tick can find it.
+- "expiring/a/b" lists the node as a container or TTL node, so that the check for expired nodes can
+  find the node.
 
-No path contains an empty name, so none of these keys collides with another node's data key.
+No valid path contains "//", so none of these keys collides with another node's data key.
 
 Source: ZooKeeper DataNode.java, DataTree.java, EphemeralType.java, PathUtils.java.
 """
@@ -68,7 +70,7 @@ _INVALID: Final = re.compile(
 
 @attrs.frozen
 class Node:
-    """One node.
+    """A znode: its data and its metadata.
 
     Attributes:
         data: The node's data, or None for ZooKeeper's null.
@@ -84,7 +86,7 @@ class Node:
 
     @property
     def creates(self) -> int:
-        """The total number of children ever created. `cversion` also counts deletions."""
+        """The number of children ever created; unlike `cversion`, it does not count deletions."""
         return (self.stat.cversion + self.stat.numChildren) // 2
 
     def with_data(self, data: bytes | None, zxid: int, time: int) -> Node:
@@ -129,7 +131,7 @@ class Node:
 
 
 def is_path(path: str) -> bool:
-    """Return whether a string is a valid path.
+    """Return whether a string is a valid ZooKeeper path.
 
     >>> is_path("/a/b"), is_path("/a/"), is_path("/a/../b"), is_path("a")
     (True, False, False, False)
@@ -142,22 +144,22 @@ def is_path(path: str) -> bool:
 
 
 def parent_of(path: str) -> str:
-    """Return the path of a node's parent; for "/" that is "/" itself."""
+    """Return the path of a node's parent; the parent of "/" is "/" itself."""
     return path[: path.rindex("/")] or ROOT
 
 
 def is_at_or_below(path: str, other: str) -> bool:
-    """Return whether `path` is `other`, or below it at any depth."""
+    """Return whether `path` equals `other` or is a descendant of `other`."""
     return other in (ROOT, path) or path.startswith(f"{other}/")
 
 
 def session_id(session: int) -> str:
-    """Return the store's session ID for a ZooKeeper session number."""
+    """Convert a ZooKeeper session ID (an integer) to the store's session ID (16 hex digits)."""
     return f"{session:016x}"
 
 
 def session_number(session: str) -> int:
-    """Return the session number for a store session ID; 0 if the ID is not 16 hex digits."""
+    """Convert a store session ID to a ZooKeeper session ID; 0 if it is not 16 hex digits."""
     return int(session, 16) if _SESSION.fullmatch(session) else 0
 
 
@@ -165,7 +167,7 @@ def session_number(session: str) -> int:
 
 
 def children_prefix(path: str) -> str:
-    """Return the prefix of the birth keys of a node's children.
+    """Return the prefix of the store keys that list a znode's children (their birth keys).
 
     >>> children_prefix("/"), children_prefix("/a")
     ('//', '/a//')
@@ -174,7 +176,9 @@ def children_prefix(path: str) -> str:
 
 
 def path_of_birth(key: str) -> str | None:
-    """Return the node's path if `key` is a birth key; otherwise None.
+    """Return the path of the znode whose birth key is `key`, or None for any other key.
+
+    A birth key is the store key "/a//b" that records the creation of the znode /a/b.
 
     >>> path_of_birth("/a//b"), path_of_birth("//a"), path_of_birth("/a/b"), path_of_birth("/a//")
     ('/a/b', '/a', None, None)
@@ -204,7 +208,7 @@ def read_node(store: Store, path: str) -> Node | None:
 
 
 def _metadata(store: Store, record: Record) -> tuple[Stat, int]:
-    """Return the stat and the lifetime of the node whose data key has the given record."""
+    """Return a znode's stat and `Node.lifetime`, given the store record that holds its data."""
     tree = store.state.tree
     records = tree.records
     path, value, flags, czxid, mzxid, _, lock_and_ttl, _, _ = record
@@ -234,13 +238,19 @@ def _metadata(store: Store, record: Record) -> tuple[Stat, int]:
 
 
 def read_birth(value: bytes) -> tuple[int, int]:
-    """Return a node's creation time and lifetime, from the value of its birth key."""
+    """Decode a znode's `ctime` and `Node.lifetime` from the value that is stored at its creation.
+
+    Return (0, 0) if `value` has the wrong size.
+    """
     ctime, lasts = _BIRTH.unpack(value) if len(value) == _BIRTH.size else (0, 0)
     return ctime, lasts
 
 
 def lifetime(store: Store, path: str) -> int:
-    """Return the lifetime of a node; 0 if it never expires or is absent."""
+    """Return a znode's TTL in milliseconds, or `CONTAINER` for a container.
+
+    Return 0 if the znode never expires or is absent.
+    """
     birth = store.get(_birth(path))
     return 0 if birth is None or store.get(path) is None else read_birth(birth.value)[1]
 
@@ -257,7 +267,7 @@ def has_children(store: Store, path: str) -> bool:
 
 
 def children(store: Store, path: str) -> tuple[str, ...]:
-    """Return the names of a node's children, in order."""
+    """Return the names of a znode's children, in sorted order."""
     prefix = children_prefix(path)
     keys = store.state.tree.keys.between(prefix, prefix_end(prefix))
     return tuple([key[len(prefix) :] for key in keys if key != prefix])
@@ -270,12 +280,12 @@ def count_below(store: Store, path: str) -> int:
 
 
 def ephemerals(store: Store, session: int) -> tuple[str, ...]:
-    """Return the paths of a session's ephemeral nodes, in order."""
+    """Return the paths of a session's ephemeral znodes, in sorted order."""
     return tuple(filter(is_path, store.session_keys(session_id(session))))
 
 
 def expiring(store: Store) -> tuple[str, ...]:
-    """Return the paths of containers and of nodes with a time to live, in order."""
+    """Return the paths of containers and of nodes with a time to live, in sorted order."""
     return tuple(key[len(EXPIRING) :] for key in store.range(f"{EXPIRING}/").keys)
 
 
@@ -284,9 +294,9 @@ def changes(path: str, before: Node | None, after: Node | None, zxid: int) -> It
 
     Args:
         path: The path of the node.
-        before: The node in the store, or None.
-        after: The node after the transaction, or None.
-        zxid: The index of the transaction.
+        before: The node before the transaction, or None if the node did not exist.
+        after: The node after the transaction, or None if the transaction deletes the node.
+        zxid: The zxid of the transaction.
     """
     if before is not None and (after is None or not after.writes):
         yield from _removal(path, before)
@@ -308,9 +318,9 @@ def changes(path: str, before: Node | None, after: Node | None, zxid: int) -> It
 def data_update(
     store: Store, path: str, data: bytes | None, version: int, time: int
 ) -> tuple[Put, Stat] | None:
-    """Return the operation for one `setData`, and the stat that the operation will produce.
+    """Return the store's `Put` for one `setData` request, and the znode's stat after that `Put`.
 
-    Return None if the node is absent or has a different version.
+    Return None if the node is absent or its version does not match `version`.
     """
     state = store.state
     old = state.tree.records.get(path)
@@ -325,7 +335,7 @@ def data_update(
 def stored_keys(path: str, node: Node) -> Iterator[tuple[str, bytes, int, int, int, int]]:
     """Yield the store keys that represent a persistent node with the stat `node.stat`.
 
-    The keys are meant to be imported into a store, which preserves their revisions.
+    The keys are meant for `Store.importer`, which preserves the given revisions.
 
     Each item is (key, value, flags, create revision, mod revision, version).
     """
@@ -350,11 +360,11 @@ def _removal(path: str, node: Node) -> Iterator[Operation]:
 
 
 def _flags(node: Node) -> int:
-    """Return the flags to store with a node's data key.
+    """Return the `flags` field for the store key that holds a znode's data.
 
-    The store increments a key's version once per transaction, but ZooKeeper increments it for each
-    `setData` in the transaction. The flags hold the difference between the two versions, the node's
-    mtime, and a bit for null data.
+    The store increments a key's version once per transaction, but ZooKeeper increments a node's
+    version for each `setData` in the transaction. The flags hold the difference between the two
+    versions, the node's mtime, and a bit for null data.
     """
     extra = min(node.stat.version - node.writes, _EXTRA_MAX)
     return _pack_flags(node.stat.mtime, extra, node.data)
@@ -365,5 +375,5 @@ def _pack_flags(mtime: int, extra: int, data: bytes | None) -> int:
 
 
 def _version(record: Record) -> int:
-    """Return ZooKeeper's version of a node, given the record of the node's data key."""
+    """Return a znode's data version (`Stat.version`), given the store record of its data."""
     return record[VERSION] - 1 + (record[FLAGS] >> 1 & _EXTRA_MAX)

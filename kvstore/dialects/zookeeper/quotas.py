@@ -1,8 +1,8 @@
 """ZooKeeper's quotas: limits on the number of nodes and bytes at and below a path.
 
-`/zookeeper/quota/PATH/zookeeper_limits` holds the limits, as a client wrote them. A read of the
-sibling node `zookeeper_stats` always returns the current usage, regardless of the data that was
-written to that node.
+`/zookeeper/quota/PATH/zookeeper_limits` holds the limits for PATH, in the text form in which a
+client wrote them. A read of the sibling node `zookeeper_stats` always returns the current usage,
+regardless of the data that was written to that node.
 
 Source: ZooKeeper Quotas.java, StatsTrack.java, ZooKeeperServer.java (checkQuota).
 """
@@ -50,7 +50,11 @@ def read_limits(data: bytes) -> dict[str, int]:
 
 
 def shown(usage: Usage, path: str, node: Node) -> Node:
-    """Return a node as clients see it: a `zookeeper_stats` node shows the current usage."""
+    """Return `node` as a read reports it.
+
+    The data of a quota's `zookeeper_stats` node is replaced by the subtree's current node count and
+    size. Any other node is returned unchanged.
+    """
     if not path.startswith(QUOTAS):
         return node
     limited = path.removeprefix(QUOTAS).removesuffix(_STATISTICS)
@@ -62,7 +66,7 @@ def shown(usage: Usage, path: str, node: Node) -> Node:
 
 
 def exceeded(store: Store, usage: Usage) -> Iterator[str]:
-    """Yield the paths whose usage exceeds a hard or soft limit."""
+    """Yield the path of each subtree whose node count or size exceeds a hard or soft quota."""
     for key in store.range(f"{QUOTAS}/").keys:
         entry = store.get(key) if key.endswith(_LIMITS) and is_path(key) else None
         limited = key.removeprefix(QUOTAS).removesuffix(_LIMITS)
@@ -81,7 +85,7 @@ def exceeded(store: Store, usage: Usage) -> Iterator[str]:
 
 
 class Allowance:
-    """Enforces hard limits across the requests of one transaction."""
+    """Enforces hard quota limits on the combined effect of one transaction's requests."""
 
     def __init__(self, store: Store, usage: Usage) -> None:
         self._store = store
@@ -97,7 +101,7 @@ class Allowance:
         Args:
             request: The request.
             result: The result of the request.
-            size_before: The size of the node's data before the request.
+            size_before: The size in bytes of the node's data before the request.
 
         Raises:
             ZookeeperError: The request exceeds a hard limit (QuotaExceeded).

@@ -2,12 +2,12 @@
 
 Use this module to port a program from ZooKeeper, or to replace ZooKeeper in tests. Responses,
 stats, error codes and events match ZooKeeper 3.8; the package docstring lists the differences. A
-zxid is the store's index of the corresponding command. Every write request consumes a zxid, even if
-it fails, and so does opening or closing a session. The `nodes` module describes how nodes are
-stored.
+transaction's zxid is the index of the store command that executes the transaction. Every write
+request consumes a zxid, even if it fails, and so does opening or closing a session. The `nodes`
+module describes how nodes are stored.
 
-Time advances with the `now` (milliseconds) of each request. `tick` expires sessions, containers and
-TTL nodes.
+The server has no clock of its own: time advances only through the `now` argument of each request,
+in milliseconds. `tick` expires sessions, containers and TTL nodes.
 """
 
 from __future__ import annotations
@@ -79,7 +79,8 @@ CONFIG: Final = Config(
 )
 """The store configuration for `Zookeeper`.
 
-It applies ZooKeeper's limits and retains only the minimum history.
+The configuration has ZooKeeper's size limits, and retains as little change history as the store
+allows.
 """
 
 _DATA_CHANGED: Final = EventType.DATA_CHANGED
@@ -99,8 +100,8 @@ class Zookeeper:
         tick_time: The tick length in milliseconds.
         extended_types: Whether nodes may have a time to live.
         watches: The watches of all sessions, and their pending events.
-        expiry: The tracker of nodes that are candidates for expiry.
-        usage: The number and total size of the nodes.
+        expiry: Tracks the containers and TTL nodes that may have expired.
+        usage: Tracks the node count and data size of subtrees, for quotas.
 
     Raises:
         ValueError: `tick_time` is below 1.
@@ -181,9 +182,10 @@ class Zookeeper:
         Args:
             now: Milliseconds on the caller's clock.
             wall: The current time in milliseconds, which is compared with the mtime of TTL nodes.
-                None uses the logical time. If you pass `time` to `write`, pass `wall` from the same
-                clock.
-            limit: The maximum number of nodes to delete. A later call deletes the rest.
+                If None, the store's logical clock is used. If you pass `time` to `write`, pass
+                `wall` from the same clock.
+            limit: The maximum number of nodes to delete, or None for no limit. A later call deletes
+                the rest.
 
         Returns:
             The IDs of the sessions that expired.
@@ -203,12 +205,15 @@ class Zookeeper:
         return tuple(ended)
 
     def publish(self, applied: Applied) -> None:
-        """Record a command applied directly to the store, and trigger the affected watches."""
+        """Report a command that was applied directly to the store, bypassing this class.
+
+        The call triggers the affected watches, and updates the tracking of expiry and quotas.
+        """
         self._notice(applied)
         self.watches.fire(events_of(applied.events))
 
     def node(self, path: str) -> Node | None:
-        """Return a node as clients see it, or None."""
+        """Return the znode at `path`, or None; a `zookeeper_stats` node has the current usage."""
         node = read_node(self.store, path)
         return None if node is None else shown(self.usage, path, node)
 
@@ -219,7 +224,10 @@ class Zookeeper:
     # --- for sessions
 
     def time(self, now: int | None) -> int:
-        """Convert a request's `now` to the store's logical time, in milliseconds."""
+        """Convert `now` from the caller's clock to the store's logical clock, in milliseconds.
+
+        The result never precedes the store's current time, which is returned if `now` is None.
+        """
         clock = self.store.clock
         return clock if now is None else max(clock, now + self.store.clock_offset)
 
@@ -243,9 +251,11 @@ class Zookeeper:
             now: Milliseconds on the caller's clock.
             permit: A callback that receives each request, in order, before the request runs. It
                 raises `ZookeeperError` to reject the request.
-            time: The timestamp for ctime and mtime, in milliseconds; the logical time if None.
+            time: The timestamp for ctime and mtime, in milliseconds; the store's logical clock if
+                None.
             enforces_quotas: Whether to reject requests that would exceed a hard quota limit.
-            size_max: The maximum size of the packet, in bytes; ZooKeeper's `jute.maxbuffer`.
+            size_max: The maximum size in bytes that the requests may have in ZooKeeper's wire
+                format; ZooKeeper's `jute.maxbuffer`.
             on_result: A callback that receives the result of each successful request before the
                 transaction commits. A later request can still make the transaction fail.
 
@@ -253,7 +263,8 @@ class Zookeeper:
             One result for each request. If any request fails, every result is an `ErrorResult`.
 
         Raises:
-            ZookeeperError: The transaction exceeds the packet size, or a limit of the store.
+            ZookeeperError: The encoded requests exceed `size_max`, or the transaction exceeds a
+                limit of the store.
             TypeError: The data is not bytes.
         """
         if packet_size(requests) > size_max:
@@ -291,13 +302,14 @@ class Zookeeper:
     def try_set(
         self, path: str, data: bytes | None, version: int, now: int | None, time: int
     ) -> Stat | None:
-        """Set a node's data as `write` does for one `SetDataRequest`, without a transaction.
+        """Set a znode's data, with the same effect as `write` with a single `SetDataRequest`.
 
         This method is the fast path for the most frequent write. The method checks neither the
         packet size nor ZooKeeper's quotas.
 
         Returns:
-            The new stat, or None if the node is absent or has a different version. If the result is
+            The new stat, or None if the node is absent or its version does not match `version`. If
+                the result is
             None, nothing has changed, and the caller can call `write` to get the error.
 
         Raises:
@@ -319,8 +331,8 @@ class Zookeeper:
 class Session:
     """One client's session. Once the session ends, all methods but `poll` raise SessionExpired.
 
-    There are no connections: a session is a handle, and its events are queued until they are
-    polled.
+    There are no connections: a session is a handle, and its watch events are queued until `poll`
+    returns them.
 
     Attributes:
         id: The session ID, which is the `ephemeralOwner` of the session's ephemeral nodes.
@@ -376,7 +388,7 @@ class Session:
     def set(
         self, path: str, data: bytes | None, version: int = ANY_VERSION, *, now: int | None = None
     ) -> Stat:
-        """Set the data of a node; this always creates a new version.
+        """Set the data of a znode; its version is incremented even if the data is unchanged.
 
         Raises:
             ZookeeperError: NoNode, BadVersion, BadArguments.
@@ -409,7 +421,7 @@ class Session:
         return node.data, node.stat
 
     def get_children(self, path: str, *, watch: bool = False) -> tuple[tuple[str, ...], Stat]:
-        """Return the names of a node's children in order, and its stat.
+        """Return the sorted names of a znode's children, and the znode's stat.
 
         Raises:
             ZookeeperError: NoNode, BadArguments.
@@ -440,7 +452,7 @@ class Session:
         return count_below(self._zookeeper.store, path)
 
     def get_ephemerals(self, prefix_path: str = ROOT) -> tuple[str, ...]:
-        """Return the session's ephemeral nodes whose paths begin with a prefix, in order.
+        """Return the sorted paths of the session's ephemeral znodes that start with a prefix.
 
         Args:
             prefix_path: A path, compared as a string: "/a" selects "/ab" too, and "/" selects all.
@@ -475,7 +487,7 @@ class Session:
         self._zookeeper.watches.add(self.id, path, mode)
 
     def remove_watches(self, path: str, kind: WatcherType = WatcherType.ANY) -> None:
-        """Remove watches of a path.
+        """Remove this session's watches of the type `kind` from `path`.
 
         Raises:
             ZookeeperError: NoWatcher (the path has no matching watch) or BadArguments.

@@ -1,4 +1,4 @@
-"""The size of a request on the wire; ZooKeeper closes the connection if it is too large.
+"""Computes the encoded size of requests, to enforce ZooKeeper's limit on the packet size.
 
 Source: ZooKeeper zookeeper.jute, BinaryInputArchive.java (maxBuffer), MultiOperationRecord.java.
 """
@@ -22,7 +22,7 @@ _OPEN_ACL: Final = 2 * _INT + _INT + len("world") + _INT + len("anyone")
 
 
 def packet_size(requests: Sequence[Request]) -> int:
-    """Return the size of a packet with one request, or with several as a transaction.
+    """Return the size in bytes of the packet for one request, or for a `multi` of several.
 
     >>> packet_size([SetDataRequest("/a", b"1")])
     23
@@ -34,7 +34,7 @@ def packet_size(requests: Sequence[Request]) -> int:
 
 
 def read_size(path: str) -> int:
-    """Return the size of a packet that reads a node, including the watch flag."""
+    """Return the size in bytes of a request packet that reads `path`, with its watch flag."""
     return _HEADER + _text(path) + 1
 
 

@@ -1,8 +1,8 @@
-"""Counts the nodes at and below a path, and their bytes of data.
+"""Counts the znodes in a subtree and the total size of their data, for quotas and metrics.
 
-The usage of a path is counted when it is first requested, and then updated from the store's
-changes. Paths that were never requested are not tracked. The usage depends only on the store's
-contents, so it is the same on all replicas.
+The totals of a subtree are computed when they are first requested, and are then updated
+incrementally from the store's changes. Paths that were never requested are not tracked. The usage
+depends only on the store's contents, so it is the same on all replicas.
 
 Source: ZooKeeper DataTree.java (updateQuotaStat).
 """
@@ -31,7 +31,7 @@ def lineage(path: str) -> Iterator[str]:
 
 
 class Usage:
-    """Tracks the number of nodes and bytes at and below each path that was passed to `of`."""
+    """Tracks the znode count and data size of each subtree whose path was passed to `of`."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -54,7 +54,10 @@ class Usage:
         return self._found[path]
 
     def notice(self, applied: Applied) -> None:
-        """Record an applied command; call this once for each command, in order."""
+        """Update the tracked totals from the changes of a command that the store has applied.
+
+        Call this method once for each command, in order.
+        """
         changes = applied.changes
         if not changes or not self._found:
             return

@@ -85,7 +85,7 @@ class CreateMode(IntEnum):
 
     @property
     def is_sequential(self) -> bool:
-        """Whether the parent's sequence number is appended to the path."""
+        """Whether a ten-digit counter, kept by the parent node, is appended to the node's name."""
         return "SEQUENTIAL" in self._name_
 
     @property
@@ -106,7 +106,7 @@ class Stat:
         version: The number of times that the node's data was set.
         cversion: The number of times that a child was created or deleted.
         aversion: Always 0, because the dialect has no access control lists.
-        ephemeralOwner: The session that owns an ephemeral node, or 0.
+        ephemeralOwner: The ID of the owning session for an ephemeral node; otherwise 0.
         dataLength: The size of the data, in bytes.
         numChildren: The number of children.
         pzxid: The zxid of the transaction that last created or deleted a child.
@@ -148,7 +148,7 @@ class DeleteRequest:
 
 @attrs.frozen
 class SetDataRequest:
-    """Set the data of a node; this always creates a new version."""
+    """Set the data of a znode; its version is incremented even if the data is unchanged."""
 
     path: str
     data: bytes | None
@@ -181,7 +181,7 @@ class DeleteResult:
 
 @attrs.frozen
 class SetDataResult:
-    """The data was set."""
+    """The result of a successful `SetDataRequest`, with the znode's new stat."""
 
     stat: Stat
 
@@ -241,7 +241,7 @@ class GetDataResult:
 
 @attrs.frozen
 class GetChildrenResult:
-    """The names of a node's children, in order."""
+    """The names of a znode's children, in sorted order."""
 
     children: tuple[str, ...]
 

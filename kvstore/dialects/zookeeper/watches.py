@@ -1,8 +1,9 @@
 """ZooKeeper's watches, and the pending events of each session.
 
 There are two tables: data watches and child watches. A session has at most one watch of each kind
-on a path, and setting the watch again replaces its mode. As in ZooKeeper 3.8, a read with a watch
-therefore turns a persistent watch on the same path into a one-time watch (ZOOKEEPER-4466).
+on a path, and setting the watch again replaces the watch's mode (one-time, persistent or
+recursive). As in ZooKeeper 3.8, a read with a watch therefore turns a persistent watch on the same
+path into a one-time watch (ZOOKEEPER-4466).
 
 Source: ZooKeeper WatchManager.java (triggerWatch), DataTree.java.
 """
@@ -23,7 +24,7 @@ _CHILDREN_CHANGED: Final = EventType.CHILDREN_CHANGED
 
 
 class _Table:
-    """Watches of one kind."""
+    """The watches of all sessions in one of the two tables: data watches or child watches."""
 
     def __init__(self) -> None:
         # These hold the mode of each watch by path and session (None for a one-time watch), the
@@ -60,7 +61,7 @@ class _Table:
         return self._paths
 
     def trigger(self, event: WatchedEvent) -> dict[int, None]:
-        """Return the sessions that watch for an event; remove their one-time watches."""
+        """Return the sessions whose watches match `event`; remove fired one-time watches."""
         sessions: dict[int, None] = {}
         if event.path in self._modes:
             for session, mode in list(self._modes[event.path].items()):
@@ -104,11 +105,11 @@ class Watches:
         self._waiting: dict[int, deque[WatchedEvent]] = {}
 
     def watch_data(self, session: int, path: str) -> None:
-        """Notify a session once when a node is created, set or deleted."""
+        """Add a one-time watch that fires when the znode is created, modified or deleted."""
         self._data.add(session, path)
 
     def watch_children(self, session: int, path: str) -> None:
-        """Notify a session once when a node is deleted, or a child is created or deleted."""
+        """Add a one-time watch that fires when the znode is deleted, or gains or loses a child."""
         self._children.add(session, path)
 
     def add(self, session: int, path: str, mode: AddWatchMode) -> None:
@@ -136,7 +137,7 @@ class Watches:
         self._waiting.pop(session, None)
 
     def fire(self, events: Iterable[WatchedEvent]) -> None:
-        """Queue events, in order, for the sessions that watch for them."""
+        """Queue each event, in order, for every session that has a matching watch."""
         for event in events:
             table = self._children if event.type is _CHILDREN_CHANGED else self._data
             sessions = table.trigger(event)
@@ -173,7 +174,7 @@ class Watches:
         return self._waiting.pop(session, ())
 
     def poll(self, session: int) -> WatchedEvent | None:
-        """Return the next event for a session, or None."""
+        """Remove and return the oldest pending event of a session, or None if there is none."""
         waiting = self._waiting.get(session)
         if waiting is None:
             return None
@@ -184,7 +185,10 @@ class Watches:
 
 
 def events_of(changes: Iterable[Event]) -> Iterable[WatchedEvent]:
-    """Yield the watch events for changes in the store, based on each node's net change."""
+    """Convert a command's changes to store keys into ZooKeeper watch events.
+
+    Only the net change of each znode produces events.
+    """
     for change in changes:
         path = path_of_birth(change.key)
         before, after = change.previous, change.entry
