@@ -2,22 +2,18 @@
 
 Every Shoal state machine follows this contract:
 
-1. *Inputs* change state, take `now` as their last positional argument and return None or a
-   handle. *Queries* are pure. `poll` pops one output.
-2. After every input, or a batch of inputs, call `poll` until it returns None. Polling late delays
-   outputs but never loses them.
-3. Then sleep until `next_timeout` and call `handle_timeout`: an early call does nothing, and a late
-   call fires each timer once.
-4. `now` is in seconds on any monotonic clock; if `now` decreases, the highest earlier value is used
-   instead.
-5. The same arguments, seed and inputs give the same outputs, byte for byte.
-6. The driver executes the *effects*, which may fail: `SendDatagram`, `OpenStream`, `SendStream` and
-   `CloseStream`, or only `SendMessage` for a member without an address. Every other output is an
-   *event* for the application.
-7. Input from a peer never raises: it is either processed, or dropped with an event and a counter.
-8. An invalid call raises before any state has changed.
-9. Every queue has a named limit in `Config`.
-10. After `MemberlistLeft` inputs are ignored until `rejoin`.
+1. *Inputs* change state, take `now` as their last positional argument and return None or a handle,
+such as a join's number. *Queries* change nothing. `poll` removes and returns one output. 2. After
+every input, or a batch of inputs, call `poll` until it returns None. Polling late delays outputs
+but never loses them. 3. Then sleep until `next_timeout` and call `handle_timeout`: an early call
+does nothing, and a late call fires each timer once. 4. `now` is in seconds on any monotonic clock;
+if `now` decreases, the highest earlier value is used instead. 5. The same arguments, seed and
+inputs give the same outputs, byte for byte. 6. The driver executes the *effects*, which may fail:
+`SendDatagram`, `OpenStream`, `SendStream` and `CloseStream`, or only `SendMessage` for a member
+without an address. Every other output is an *event* for the application. 7. Input from a peer never
+raises: it is either processed, or dropped with an event and a counter. 8. An invalid call raises
+before any state has changed. 9. Every queue has a named limit in `Config`. 10. After
+`MemberlistLeft` inputs are ignored until `rejoin`.
 
 The state machine is not thread-safe, and delivers no outputs by callback. The caller may pass any
 input at any time, even while handling an output.

@@ -16,7 +16,7 @@ from memberlist.node import Node, is_valid_name
 
 
 class Admission:
-    """Decides whether a member's record is rejected, and why."""
+    """Decides whether a peer's announced record may enter the member table, and if not, why."""
 
     def __init__(
         self,
@@ -25,12 +25,13 @@ class Admission:
         news: Dissemination,
         accept: Callable[[Node], bool],
     ) -> None:
-        """Initialise the rules.
+        """Initialise the admission checks from the configuration.
 
         Args:
             config: The member's configuration.
             table: The member table.
-            news: Decides whether a ping to a member fits in a packet.
+            news: The gossip component, which checks whether a member's name is short enough for a
+                ping to fit in a packet.
             accept: The application's filter, which returns False to reject a member.
         """
         self._members_max = config.members_max
@@ -43,7 +44,7 @@ class Admission:
         self._checks_host = self._by_name or networks is not None
 
     def refusal(self, node: Node, known: Node | None, members: int) -> str | None:  # noqa: PLR0911
-        """Return why a record is rejected, or None.
+        """Return a reason such as "table-full" if a member's record is rejected, or else None.
 
         Args:
             node: The new record.

@@ -26,20 +26,20 @@ TIME_MAX: Final = 1e12
 
 
 def check_type(value: object, kind: type[Any], what: str) -> None:
-    """Reject a value of the wrong class; `what` is the value's name in the message."""
+    """Raise `TypeError` unless `value` is a `kind`; `what` names the value in the error."""
     if not isinstance(value, kind):
         raise TypeError(f"{what} must be a {kind.__name__}, not {type(value).__name__}")
 
 
 def check_bytes(value: bytes, what: str) -> bytes:
-    """Return `value`, which must be bytes; `what` is the value's name in the message."""
+    """Return `value` if it is `bytes`; otherwise raise a `TypeError` that names `what`."""
     if not isinstance(value, bytes):
         raise TypeError(f"{what} must be bytes, not {type(value).__name__}")
     return value
 
 
 def check_text(value: str, what: str) -> str:
-    """Return `value`, which must be a string; `what` is the value's name in the message."""
+    """Return `value` if it is a `str`; otherwise raise a `TypeError` that names `what`."""
     if not isinstance(value, str):
         raise TypeError(f"{what} must be a string, not {type(value).__name__}")
     return value
@@ -54,7 +54,7 @@ def check_name(name: str) -> str:
 
 
 def check_seed(seed: Address) -> Address:
-    """Return an address to contact, whose host may be a name that the driver resolves."""
+    """Validate and return a seed's `(host, port)`; the host may be an IP or a DNS name."""
     match seed:
         case [str(host), int(port)] if host and 0 < port < 65536:
             return host, port
@@ -64,7 +64,10 @@ def check_seed(seed: Address) -> Address:
 
 
 def check_peer(peer: str | Address) -> Address:
-    """Return the address `(name, 0)` of a peer, given either its name or that address."""
+    """Return `(name, 0)`, the address of a peer on a transport that addresses peers by name.
+
+    `peer` is either the name or the tuple `(name, 0)`.
+    """
     match peer:
         case str(name) | [str(name), 0]:
             return check_name(name), 0
@@ -104,7 +107,7 @@ def check_names(names: Sequence[str], seeds: Sequence[Address]) -> list[str]:
 
 
 def check_source(source: Address) -> None:
-    """Reject a `source` that is not an address, because responses are sent to it."""
+    """Raise `TypeError` unless `source`, to which responses are sent, is an address tuple."""
     if not isinstance(source, tuple):
         raise TypeError(f"source must be an address (host, port), not {source!r}")
 
@@ -119,10 +122,10 @@ def check_random(rng: Random) -> None:
 
 
 def check_address(address: Address) -> Address:
-    """Return the advertised address, in the canonical form that peers send.
+    """Validate this member's advertised address, and return it with the IP in canonical form.
 
-    If the IP were stored in another notation, this member's own record from a peer would appear to
-    be a name conflict.
+    Peers gossip the IP in canonical form. If the IP were stored in another notation, this member
+    would mistake gossip about itself for a name conflict.
 
     >>> check_address(("2001:DB8::0001", 7946)), check_address(("::ffff:10.0.0.1", 7946))
     (('2001:db8::1', 7946), ('10.0.0.1', 7946))
@@ -196,7 +199,9 @@ def check_transport(own: Node, config: Config, known: Sequence[Node]) -> None:
 
 
 def check_time(now: float) -> float:
-    """Return `now`, which must be small enough for a float to resolve milliseconds.
+    """Return `now` if its magnitude is at most `TIME_MAX` seconds; otherwise raise an error.
+
+    A float cannot resolve milliseconds at much larger values.
 
     The check rejects wall-clock milliseconds or nanoseconds that are passed as seconds by mistake.
     """
@@ -208,7 +213,7 @@ def check_time(now: float) -> float:
 
 
 def check_timeout(timeout: float) -> None:
-    """Reject a value that is not a valid timeout in seconds."""
+    """Raise an error unless `timeout` is a positive, finite number of seconds."""
     if not isinstance(timeout, (int, float)):
         raise TypeError(f"timeout must be a number of seconds, not {type(timeout).__name__}")
     if not 0 < timeout < math.inf:

@@ -1,9 +1,10 @@
 """The queues of messages that await gossip: SWIM's infection-style dissemination buffer.
 
-This module owns the order in which broadcasts are sent, the replacement of broadcasts by key, and
-the transmit limit. It is independent of packets, members and time. `take` costs O(messages
-returned), regardless of the queue's length. To achieve that cost, broadcasts with the same transmit
-count are grouped into a tier. Within a tier, broadcasts of the same size are grouped into a bucket.
+This module decides the order in which broadcasts are sent, replaces a broadcast with a newer one
+that has the same key, and drops a broadcast at the retransmit limit. The module is independent of
+packets, members and time. `take` costs O(messages returned), regardless of the queue's length. To
+achieve that cost, broadcasts with the same transmit count are grouped into a tier. Within a tier,
+broadcasts of the same size are grouped into a bucket.
 
 Source: SWIM section 4.1 (prefer the least-sent); memberlist `queue.go`.
 """
@@ -14,7 +15,8 @@ import math
 from bisect import bisect_right, insort
 from collections import OrderedDict
 
-#: Number of oversized broadcasts that `OrderedQueue.take` skips before it stops searching.
+#: The number of broadcasts that do not fit in the packet which `OrderedQueue.take` skips, per
+#: transmit count, before it moves on to the next transmit count.
 SKIPPED_MAX = 8
 
 
@@ -30,13 +32,14 @@ def retransmit_limit(mult: int, n: int) -> int:
 
 
 class Broadcast:
-    """One message in the queue.
+    """One message in a gossip queue, with the number of times that it has been sent.
 
     Attributes:
         message: The encoded message, including the type byte.
         key: A newer broadcast with the same key supersedes this broadcast. None means that the
             broadcast is never superseded.
-        number: The ID that the queue's owner assigned.
+        number: The ID that `Memberlist.broadcast` returned for an application broadcast; 0 for a
+            membership message.
         transmits: The number of times that the broadcast was sent.
         queued: Whether the broadcast is still queued. False once it has reached the retransmit
             limit, or was superseded or dropped.
@@ -79,11 +82,11 @@ class BroadcastQueue:
     """A queue that sends the broadcasts with the fewest transmissions first.
 
     Among broadcasts with equal transmit counts, the largest broadcast that fits is sent first.
-    Among those of equal size, the newest broadcast is sent first.
+    Among broadcasts of equal size, the newest broadcast is sent first.
 
     Deviation: here, the "newest" broadcast is the last to have reached its current transmit count,
     so a stack maintains the order without sorting. Go's memberlist compares sequence numbers, and
-    loses a message when the numbering restarts.
+    can lose a message when its sequence numbers restart.
 
     >>> queue = BroadcastQueue()
     >>> _ = queue.add(b"old", key="a"), queue.add(b"news", key="a"), queue.add(b"b")
@@ -110,7 +113,7 @@ class BroadcastQueue:
         return superseded
 
     def add_all(self, broadcasts: list[Broadcast]) -> None:
-        """Queue broadcasts whose keys are not in the queue yet."""
+        """Queue several broadcasts; the caller must ensure that none of their keys is queued."""
         keyed, tier = self._keyed, self._tiers[0]
         buckets = tier.buckets
         for broadcast in broadcasts:
@@ -144,7 +147,8 @@ class BroadcastQueue:
         """Return as many messages as fit in one packet, which is sent to `times` members.
 
         Args:
-            room: The available bytes. Each message costs its size plus 2 for its length entry.
+            room: The available bytes. Each message needs its own size plus 2 bytes for its length
+                field in the compound message.
             parts: The maximum number of messages to return.
             limit: The number of transmissions after which a message is removed from the queue.
             times: The number of transmissions to count for each returned message.
@@ -263,8 +267,9 @@ class BroadcastQueue:
 class OrderedQueue:
     """Orders the application's broadcasts by fewest transmissions, then oldest first.
 
-    Deviation: memberlist sends the newest first. That order suits membership updates. However, the
-    first messages of a burst then arrive last, and receivers such as Serf reject them as too old.
+    Deviation: memberlist sends the newest first. That order suits membership updates. With that
+    order, however, the first application messages of a burst arrive last, and receivers such as
+    Serf reject those messages as too old.
 
     >>> queue = OrderedQueue()
     >>> _ = queue.add(b"a", number=1), queue.add(b"bb", number=2), queue.add(b"c", number=3)
@@ -281,7 +286,7 @@ class OrderedQueue:
         self.count = 0
 
     def add(self, message: bytes, *, number: int, key: str | None = None) -> Broadcast | None:
-        """Queue a message under a new number, and return the broadcast that it supersedes."""
+        """Queue a message with the unused ID `number`; return the superseded broadcast, if any."""
         superseded = None
         if key is not None:
             if key in self._keyed:
@@ -306,7 +311,7 @@ class OrderedQueue:
     def take(
         self, *, room: int, parts: int, limit: int, times: int = 1
     ) -> tuple[list[bytes], list[Broadcast]]:
-        """Return the messages for one packet, and the broadcasts that have reached `limit`.
+        """Return the messages for one packet, and the broadcasts now sent `limit` times or more.
 
         The arguments are the same as for `BroadcastQueue.take`.
         """

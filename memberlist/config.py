@@ -1,4 +1,4 @@
-"""The settings of a member: their units, defaults and sources, and their validation.
+"""`Config`, the settings of a cluster member, with their defaults and validation.
 
 Validation happens on construction, so every `Config` is valid.
 
@@ -77,23 +77,28 @@ class Config:
             members (helpers). The timeout must be less than `probe_interval`. Unless `slow_helpers`
             is set, it must be at most half of `probe_interval`, so that indirect acks can arrive
             within the period.
-        slow_helpers: Whether `probe_timeout` may exceed half of `probe_interval`. If a direct ack
-            is then lost, only a helper that responds quickly can prevent a suspicion.
-        indirect_checks: Number of helpers used when a direct ping fails (k of SWIM).
+        slow_helpers: Whether `probe_timeout` may exceed half of `probe_interval`. With such a long
+            timeout, little of the period remains for indirect pings, so a lost direct ack leads to
+            a suspicion unless a helper responds quickly.
+        indirect_checks: Number of members that are asked to ping the target indirectly when a
+            direct ping times out (k in SWIM).
         stream_pings: Whether a ping is also sent over TCP when the indirect pings are sent.
         awareness_max: The exclusive upper bound of the local health score, which ranges from 0 to
-            `awareness_max` - 1. The Lifeguard paper calls its own bound S, and sets S to 8.
+            `awareness_max` - 1. A higher score means a less healthy member. The corresponding limit
+            in the Lifeguard paper is S = 8.
         suspicion_mult: The minimum suspicion timeout is `suspicion_mult` x `probe_interval` x
             max(1, log10(n)) for n members (alpha in Lifeguard).
         suspicion_timeout_max_mult: Ratio of the maximum to the minimum suspicion timeout (beta in
             Lifeguard).
-        buddy_system: Whether a probe of a suspected member also carries the suspect message.
-        scale_probe_timeout: Whether the probe timeout and the protocol period also grow with the
-            health score, as in the Lifeguard paper. memberlist scales only the deadline of a probe.
+        buddy_system: Whether a probe of a suspected member also carries the suspect message about
+            that member, so that the member can refute the suspicion sooner.
+        scale_probe_timeout: Whether the probe timeout and the protocol period are multiplied by the
+            local health score plus 1, as in the Lifeguard paper. If False, only the time until a
+            whole probe fails is multiplied, as in Go's memberlist.
         blame_lateness: Whether timeouts count against peers even if `handle_timeout` is called
             late, for example after this process was paused. If True, a probe that times out during
             the pause starts a suspicion, as in memberlist, and suspicions expire as usual. If
-            False, such a probe only raises the local health score, and a suspicion that expired
+            False, such a probe only worsens the local health score, and a suspicion that expired
             during the pause is extended once by the minimum suspicion timeout.
         gossip_interval: Interval between gossip rounds while broadcasts are queued; 0 disables
             gossip.
@@ -106,8 +111,8 @@ class Config:
         push_pull_interval: The base interval between full state exchanges (push/pulls). Large
             clusters use a multiple of this interval. 0 disables the periodic exchanges.
         dead_reclaim_time: After a member has been dead this long, it may rejoin at another address
-            immediately. Before that time, its old address is pinged first. 0 means that the old
-            address is always pinged first.
+            immediately. Before that time, the new address is accepted only if a ping to the old
+            address gets no response. 0 means that the old address is always pinged first.
         heal_interval: Interval between attempts to contact remembered dead members and the seeds of
             earlier joins. These attempts heal a partition that lasts longer than
             `gossip_to_the_dead_time`. 0 disables healing.
@@ -117,19 +122,20 @@ class Config:
         stream_timeout: Maximum time from opening a stream to closing it. A stream ping instead
             times out at the deadline of its probe.
         datagram_size: Maximum size of an outgoing packet, including all headers.
-        message_size: Maximum size of a `SendMessage`, for a member without an address. The size
-            must be at least `datagram_size` plus the size of the member's name plus 3. Larger data
-            is split into several messages.
-        protocol_version: The protocol version in use, 1 to 5. Version 1 uses padded encryption
-            (encryption version 0).
+        message_size: Maximum size of the data in a `SendMessage` effect, which is used only by a
+            member that is addressed by name (`address=None`). The size must be at least
+            `datagram_size` plus the size of the member's name plus 3. Larger data is split into
+            several messages.
+        protocol_version: The version of the memberlist protocol that this member speaks, 1 to 5.
+            Version 1 uses padded encryption (encryption version 0).
         app_versions: The minimum, maximum and current version of the application's protocol; 0 to
             255 each.
         label: Cluster label, 0 to 255 bytes; packets and streams with another label are rejected.
         label_check_skipped: Whether a proxy removes the label from incoming packets and streams.
             With encryption, `label` is still required, because the label is authenticated with the
             data.
-        verify_incoming: Whether plaintext is rejected if there is a keyring.
-        verify_outgoing: Whether outgoing data is encrypted if there is a keyring.
+        verify_incoming: Whether a member that has encryption keys rejects unencrypted input.
+        verify_outgoing: Whether a member that has encryption keys encrypts its output.
         compression: Whether to compress with LZW. If True, every stream is compressed, and a packet
             is compressed only if that makes the packet smaller, as in memberlist.
         compression_size_min: Minimum size of a packet to compress. Streams of any size are
@@ -140,12 +146,12 @@ class Config:
         members_max: Maximum number of members in the table, including dead members.
         user_broadcasts_max: Maximum number of queued user broadcasts.
         user_broadcast_share: Fraction of the packets, 0 to 1, in which user broadcasts have
-            priority over queued membership updates. In each packet, messages of the other kind fill
-            the remaining space.
+            priority over queued membership updates. In each packet, the queue without priority
+            fills the remaining space.
         streams_max: Maximum number of concurrent inbound streams. The default equals memberlist's
             limit on concurrent push/pulls.
-        outbound_streams_max: Maximum number of concurrent outbound streams; at the limit, joins and
-            reliable messages are rejected.
+        outbound_streams_max: Maximum number of concurrent outbound streams; at the limit, `join`
+            and reliable `message` calls raise `QueueFull`.
         requests_remembered_max: Maximum number of received requests (joins, state exchanges and
             reliable messages) that are remembered in order to detect duplicates. The setting
             applies only to a member without an address. Each request is remembered for twice
@@ -159,7 +165,7 @@ class Config:
             uncompressed.
         streams_buffered_max: Maximum bytes of incomplete messages buffered across all streams.
         frame_size_max: Maximum size of an encrypted or compressed stream frame.
-        stream_decompressed_max: Maximum size to which one stream frame may expand.
+        stream_decompressed_max: Maximum decompressed size of one stream frame.
         push_pull_nodes_max: Maximum number of member records in one received push/pull.
         user_state_size_max: Maximum size of the application state in one push/pull.
         user_message_size_max: Maximum size of one reliable message.
@@ -290,7 +296,7 @@ class Config:
 
     @classmethod
     def lan(cls, **changes: Any) -> Config:
-        """Return memberlist's LAN profile: hosts with a latency of about a millisecond.
+        """Return memberlist's LAN profile, for hosts with a latency of about a millisecond.
 
         >>> Config.lan().probe_interval, Config.lan(gossip_nodes=5).gossip_nodes
         (1.0, 5)
@@ -299,7 +305,7 @@ class Config:
 
     @classmethod
     def wan(cls, **changes: Any) -> Config:
-        """Return memberlist's WAN profile: distant sites, with longer intervals and timeouts."""
+        """Return memberlist's WAN profile, with longer intervals and timeouts for distant sites."""
         preset: dict[str, Any] = {
             "probe_interval": 5.0,
             "probe_timeout": 3.0,
@@ -316,7 +322,7 @@ class Config:
 
     @classmethod
     def local(cls, **changes: Any) -> Config:
-        """Return memberlist's local profile: members on one host, with short timeouts."""
+        """Return memberlist's local profile, with short timeouts for members on one host."""
         preset: dict[str, Any] = {
             "probe_timeout": 0.2,
             "indirect_checks": 1,

@@ -1,7 +1,7 @@
 """State shared by all parts of a `Memberlist`: clock, randomness, timers, outputs and counters.
 
-This module owns the queue of outputs, and emits `HealthChanged` when the health score changes. It
-is independent of the protocol.
+This module owns the queue of outputs, and emits `HealthChanged` when the health score changes. The
+module contains no protocol rules.
 """
 
 from __future__ import annotations
@@ -29,8 +29,10 @@ class Core:
         outputs: The outputs that have not been polled yet, oldest first.
         timers: The deadlines of all parts of the state machine.
         stats: The state machine's counters.
-        awareness: The local health score. Change it with `adjust_health`, which emits the event.
-        leaving: Whether `leave` was called. A leaving member does not refute dead messages.
+        awareness: The local health score. Change the score with `adjust_health`, which emits
+            `HealthChanged`.
+        leaving: Whether `leave` was called. A leaving member does not refute messages that declare
+            it dead.
     """
 
     __slots__ = (
@@ -68,13 +70,16 @@ class Core:
         self.outputs.append(output)
 
     def adjust_health(self, delta: int, cause: str) -> None:
-        """Adjust the health score, and emit an event if the score changed."""
+        """Add `delta` to the local health score (higher is less healthy), within its bounds.
+
+        Emit `HealthChanged` if the score changed.
+        """
         previous = self.awareness.score
         score = self.awareness.apply(delta)
         if score != previous:
             self.outputs.append(HealthChanged(score, previous, cause))
 
     def reject(self, source: Address, reason: str, detail: str = "") -> None:
-        """Count and report that a packet, or a part of it, was dropped."""
+        """Count a dropped packet, or a dropped part of a packet, and emit `PacketRejected`."""
         self.stats.reject(reason)
         self.outputs.append(PacketRejected(source, reason, detail))

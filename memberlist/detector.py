@@ -51,7 +51,7 @@ _SEQUENCE_MASK = 2**32 - 1
 
 
 def nack_delay(probe_interval: float, probe_timeout: float) -> float:
-    """Return how long a helper waits for the target's ack before it sends a nack.
+    """Return the seconds that the relay of an indirect ping waits for an ack before it nacks.
 
     The nack must arrive before the prober's period ends, and the prober has already waited for
     `probe_timeout`. The Lifeguard paper uses 80 % of the timeout (footnote 5), which is too late in
@@ -68,18 +68,18 @@ class Probe:
     """One probe in progress.
 
     Attributes:
-        node: The member's record at the start of the probe.
+        node: The probed member's record at the start of the probe.
         sequence: The sequence number of the direct ping and the indirect pings.
         sent_at: When the direct ping was sent.
         health: The local health score when the probe began.
         timer: The timer that ends the probe's current stage. The stages are the direct ping, the
             indirect pings, and the wait for nacks.
         deadline: When the probe fails; set when the indirect pings are sent.
-        helpers: The members that were sent an indirect ping.
+        helpers: The members that were asked to ping the probed member indirectly.
         nackers: Addresses of helpers that have sent a nack.
-        nacks_expected: The number of helpers that can send a nack.
+        nacks_expected: The number of helpers whose protocol version supports nacks.
         nacks_due: The time by which the nacks of all healthy helpers should have arrived.
-        stream: State of the stream ping: off, pending, failed, answered.
+        stream: The state of the TCP fallback ping: "off", "pending", "failed" or "answered".
         failed: Whether the probe has failed and only the helpers' nacks are still expected.
     """
 
@@ -203,20 +203,20 @@ class FailureDetector:
         self._wanted = None
 
     def set_payload(self, payload: bytes) -> None:
-        """Attach these bytes to every ack."""
+        """Attach `payload` to this member's acks from now on."""
         self._payload = payload
 
     def set_address(self, address: Address) -> None:
-        """Set the address to which acks for this member's pings are sent."""
+        """Set the source address in this member's pings, to which peers send their acks."""
         self._own_address = address
         self._source = source_fields(address, self._core.name)
 
     def next_answer(self, notify: Callable[[Node], None]) -> None:
         """Call `notify` once, with the next member that acknowledges a probe.
 
-        The member is a random choice, because members are probed in random order. The ack proves
-        that the member is still at its address. A member chosen directly from the table might have
-        lost its address to another member.
+        That member is effectively chosen at random, because members are probed in random order. The
+        ack proves that the member is still at its address. If a member were chosen directly from
+        the table, its address might now belong to a different process.
         """
         self._wanted = notify
 
@@ -252,7 +252,7 @@ class FailureDetector:
         self._news.send(reply_to or source, encode_ack(sequence, self._payload))
 
     def acked(self, ack: bytes, source: Address) -> bool:
-        """Complete the ping that an ack belongs to; a late ack is normal and is ignored.
+        """Handle an ack for a pending ping; ignore an ack whose ping is no longer pending.
 
         Returns:
             True if this member never used the ack's sequence number. Such an ack was meant for a
@@ -331,7 +331,7 @@ class FailureDetector:
         self._tick_timer = core.timers.move(probe.timer, at, self._on_tick)
 
     def _ask_helpers(self, probe: Probe) -> None:
-        """After the direct ping timed out, send indirect pings and a stream ping."""
+        """After the direct ping has timed out, send indirect pings and, if enabled, a TCP ping."""
         core = self._core
         config = core.config
         probe.deadline = probe.sent_at + config.probe_interval * (probe.health + 1)
@@ -366,13 +366,13 @@ class FailureDetector:
             self._open_stream_ping(probe)
 
     def stream_ping_ended(self, probe: Probe, answered: bool) -> None:
-        """Record the result of the stream ping; the result is evaluated when the probe ends."""
+        """Record the result of the TCP fallback ping, for evaluation when the probe ends."""
         probe.stream = "answered" if answered else "failed"
 
     def nacked(self, nack: Nack, source: Address) -> None:
-        """Record a nack, which means that the helper is alive but received no ack.
+        """Record a nack: the member that relayed an indirect ping got no ack from the target.
 
-        Each helper is counted once.
+        At most one nack is counted from each relaying member.
         """
         probe = self._nacks.get(nack.sequence)
         if probe is None or source in probe.nackers or len(probe.nackers) >= probe.nacks_expected:
@@ -408,7 +408,9 @@ class FailureDetector:
         self._membership.suspect(claim, None, record)
 
     def _blame_ourselves(self, probe: Probe) -> None:
-        """Raise the local health score after a failed probe, by the number of missing nacks.
+        """After a failed probe, increase the local health score (higher is less healthy).
+
+        The increase is the number of missing nacks, or 1 if no nack was expected.
 
         A helper that runs Go's memberlist sends a nack only after its whole probe timeout. With the
         LAN and WAN presets, such a nack arrives after the probe period has ended. Missing nacks are
@@ -437,7 +439,7 @@ class FailureDetector:
     # --- helping others ----------------------------------------------------------------------
 
     def relay(self, request: IndirectPing, source: Address) -> None:
-        """Ping a member on behalf of another member."""
+        """Handle an indirect ping request: ping the target, and relay its ack to the requester."""
         core = self._core
         if len(request.node) > NAME_SIZE_MAX or not self._news.fits_probe(request.node):
             core.reject(
@@ -487,7 +489,7 @@ class FailureDetector:
     # --- application pings and address checks ------------------------------------------------
 
     def require_room(self) -> None:
-        """Check that there is room for one more pending ping.
+        """Check that fewer than `pending_pings_max` pings are awaiting an ack.
 
         Raises:
             QueueFull: Too many pings are pending.
@@ -497,7 +499,7 @@ class FailureDetector:
             raise QueueFull("pings", limit)
 
     def ping(self, node: Node) -> int:
-        """Ping a member for the application and return the ping's number."""
+        """Send a ping that the application has requested, and return its sequence number."""
         core = self._core
         manual = _Manual(self._next_sequence(), node.name, core.now)
         self._waiting[manual.sequence] = (self._manual_answered, manual)

@@ -1,7 +1,7 @@
 """Dissemination: gossip rounds, piggybacking, and fair sharing of each packet's space.
 
 This module owns both broadcast queues (membership updates and the application's) and every datagram
-that is sent. It is independent of what a message means.
+that is sent. The module does not interpret the messages.
 
 Source: SWIM section 4.1; memberlist `state.go` (gossip), `broadcast.go`, `net.go` (rawSendMsg).
 """
@@ -29,7 +29,8 @@ from memberlist.wire.packet import (
     encode_compound,
 )
 
-#: Maximum size of an indirect ping, the larger kind of ping, excluding its two names.
+#: The maximum size in bytes of an indirect ping, excluding the names of its sender and its target.
+#: A direct ping is smaller.
 PROBE_SIZE = 128
 
 
@@ -81,7 +82,7 @@ class Dissemination:
     # --- single packets ----------------------------------------------------------------------
 
     def send(self, to: Address, message: bytes) -> None:
-        """Send one message, and piggyback as many broadcasts as fit."""
+        """Send `message` in a datagram, and piggyback as many queued broadcasts as fit."""
         if self._membership.count or self._user_count:
             parts = self._collect(self.message_size_max - len(message), COMPOUND_PARTS_MAX - 1)
             if parts:
@@ -94,7 +95,7 @@ class Dissemination:
         self._transport.datagram(to, message)
 
     def send_plain(self, to: Address, message: bytes, node: Node | None = None) -> None:
-        """Send one message without broadcasts; add a CRC if the receiver `node` supports CRCs."""
+        """Send `message` without piggybacking; add a CRC if the receiver `node` supports CRCs."""
         data = self._packets.seal(message, node is not None and supports_crc(node.versions))
         stats = self._core.stats
         stats.packets_sent += 1
@@ -113,7 +114,7 @@ class Dissemination:
         self.wake()
 
     def announce_newcomers(self, nodes: Iterable[Node]) -> None:
-        """Gossip alive messages for members that have no queued broadcast yet."""
+        """Queue an alive message for each of `nodes`, which must have no queued broadcast yet."""
         fitting = []
         for node in nodes:
             message = node.wire or encode_alive(node)
@@ -148,7 +149,7 @@ class Dissemination:
             raise QueueFull("user broadcasts", limit)
 
     def broadcast(self, payload: bytes, key: str | None, priority: int) -> int:
-        """Queue an application broadcast that has been validated, and return its number."""
+        """Queue an application broadcast that has been validated, and return its ID."""
         queue = self._user.get(priority)
         if queue is None:
             queue = self._user[priority] = OrderedQueue()
@@ -185,7 +186,7 @@ class Dissemination:
     # --- gossip ------------------------------------------------------------------------------
 
     def wake(self) -> None:
-        """Arm the gossip timer if there are broadcasts and a member to send them to.
+        """Start the gossip timer if broadcasts are queued and the table contains another member.
 
         An idle member has no gossip timer. The first round after an idle period starts at a random
         offset in the interval, as it would with a continuously running ticker.
@@ -200,7 +201,10 @@ class Dissemination:
             self._gossip_timer = self._core.timers.arm(self._core.now + delay, self._gossip)
 
     def _gossip(self, _: object) -> None:
-        """Send broadcasts to a few random members, and repeat while any are queued."""
+        """Run one gossip round: send queued broadcasts to up to `gossip_nodes` random members.
+
+        Schedule another round if broadcasts remain queued.
+        """
         config = self._core.config
         leaving = self._core.leaving  # The leave message goes to suspected members too.
         receivers = []
@@ -220,17 +224,17 @@ class Dissemination:
             self._gossip_timer = self._core.timers.arm(at, self._gossip)
 
     def _accuse(self, node: Node) -> None:
-        """Send `node` a suspect or dead message about itself, so that it can refute the message.
+        """Notify `node` that it is suspected or declared dead, so that it can refute the claim.
 
-        The packet contains nothing else, because a member of another cluster may now have that
-        address and would accept the gossip.
+        The packet contains nothing else, because a member of another cluster may now have the
+        address of `node` and would accept the gossip.
         """
         accuse = encode_suspect if node.state is SUSPECT else encode_dead
         accusation = accuse(node.incarnation, node.name, self._core.name)
         self.send_plain(node.address, accusation, node)
 
     def _wants_gossip(self, node: Node) -> bool:
-        """Return whether to gossip to `node`, which is suspect, is dead or has left.
+        """Return whether the non-alive member `node` may be chosen to receive gossip.
 
         The gossip lets the member learn of a suspect or dead message about itself and refute it.
 
@@ -246,9 +250,12 @@ class Dissemination:
     # --- fair shares -------------------------------------------------------------------------
 
     def _collect(self, room: int, parts: int, times: int = 1) -> list[bytes]:
-        """Return the broadcasts from both queues that fit in a packet that is sent `times` times.
+        """Take up to `parts` membership and user broadcasts that fit in `room` bytes.
 
-        While both queues have messages, `user_broadcast_share` decides which queue has priority.
+        Each returned broadcast counts as sent `times` times.
+
+        While both kinds of broadcasts are queued, `user_broadcast_share` decides which kind has
+        priority.
 
         Deviation: memberlist gives the application only the space that membership updates do not
         use. User messages are therefore starved when the membership changes frequently (memberlist

@@ -51,7 +51,7 @@ class PayloadTooLarge(MemberlistError):
 
 
 class QueueFull(MemberlistError):
-    """A bounded queue is full; retry after some of its entries have been sent.
+    """A limit on pending broadcasts, pings or streams is reached; retry after some finish.
 
     Attributes:
         limit: The capacity of the queue.
@@ -68,7 +68,7 @@ class KeyringError(MemberlistError):
 
 
 class NotRunning(MemberlistError):
-    """This member has left or is leaving; call `rejoin` to make it active again."""
+    """This member has left the cluster or is leaving; call `rejoin` to become active again."""
 
 
 def _restore(kind: type[Exception], args: tuple[object, ...]) -> Exception:

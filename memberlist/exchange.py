@@ -1,4 +1,4 @@
-"""Exchanges over streams: joins, push/pulls, reliable messages and fallback pings.
+"""Manages the streams that carry joins, push/pulls, reliable messages and fallback pings.
 
 Each stream carries one exchange. This module owns the open streams and their deadlines, the joins
 in progress, and the periodic push/pull. The driver handles the sockets, streams.py handles the
@@ -43,12 +43,13 @@ from memberlist.wire.streams import (
     seal_stream,
 )
 
-#: The number of seeds of one join that are contacted concurrently.
+#: The maximum number of seeds of one join that are contacted concurrently.
 JOIN_CONCURRENCY = 8
 #: The idle time in seconds after which an inbound stream may be evicted if there are too many
 #: streams.
 SILENCE_MAX = 1.0
-#: Above this number of members, the push/pull interval grows.
+#: Above this number of members, the interval between push/pulls grows logarithmically with the
+#: cluster size.
 PUSH_PULL_SCALE_THRESHOLD = 32
 
 
@@ -79,8 +80,8 @@ SERVE, PUSH_PULL, USER, PING = _Purpose
 class _Join:
     """A join in progress. `outcomes` has one slot per seed, and seeds may finish in any order.
 
-    If `names` is not empty, the expected member at each seed is pinged first. A stream to the seed
-    is opened only if that member responds.
+    If `names` is not empty, it holds the name of the member that is expected at each seed, and that
+    member is pinged first. A stream to the seed is opened only if that member responds.
     """
 
     number: int
@@ -103,7 +104,7 @@ class _Stream:
     """One open stream.
 
     Attributes:
-        number: Even for an outbound stream, odd for an inbound stream.
+        number: The stream's ID, which is even for an outbound stream and odd for an inbound stream.
         peer: The peer's address.
         purpose: The kind of exchange.
         decoder: Decodes the data from the peer.
@@ -111,8 +112,8 @@ class _Stream:
         opened: Whether the stream is connected.
         heard_at: When the stream was created or last received data.
         join: The join that the stream belongs to; `seed` is the index of its seed in the join.
-        name: The member that a user message is for.
-        payload: The user message.
+        name: The name of the recipient, if the stream carries a reliable user message.
+        payload: The reliable user message to send, if any.
         probe: The probe that a stream ping belongs to.
     """
 
@@ -149,26 +150,26 @@ class Exchanges:
         contacted: Callable[[Address, bool], None],
         announce: Callable[[Address], None],
     ) -> None:
-        """Initialise the exchanges.
+        """Initialise the stream manager, with no open streams.
 
         Args:
             core: Clock, timers and outputs.
             table: The member table.
-            membership: Merges peers' states.
+            membership: Merges the member lists that peers send in push/pulls.
             transport: Carries the streams.
-            keyring: Shared with the application, which may change its keys at any time.
+            keyring: The encryption keys, or None. The application may change the keys at any time.
             entropy: Returns random bytes for nonces.
             user_state: Returns the application state for a push/pull. Its argument is True for a
                 join.
             ask: A function that pings an address up to twice to check whether a named member is
-                there, and passes the result to a callback. It returns False if no ping can be sent
-                now.
+                there, and passes the result to a callback. The function returns False if too many
+                pings are pending.
             stream_ping_ended: Called with the result of a fallback ping.
             next_answer: Registers a callback that receives the next member to acknowledge a probe.
             contacted: Called after each attempt to contact a seed, with the seed's address and
                 whether the state exchange succeeded.
-            announce: Sends this member's record to a peer. It is called after this member has
-                refuted a claim in that peer's push/pull state.
+            announce: Sends this member's record to a peer. The function is called after that peer's
+                push/pull contained a wrong claim about this member, which this member has refuted.
         """
         self._core = core
         self._table = table
@@ -215,9 +216,9 @@ class Exchanges:
     def start(self) -> None:
         """Begin the periodic push/pulls, at a random offset in the first period.
 
-        Deviation: memberlist does not scale the first period. Without scaling, a large cluster
-        whose members start from a snapshot (`known`) would have as many concurrent push/pulls as it
-        has members.
+        Deviation: memberlist does not lengthen the first period according to the cluster size. If
+        all members of a large cluster started from a snapshot (`known`), they would then all
+        perform their first push/pull within one base interval.
         """
         interval = push_pull_scale(self._core.config.push_pull_interval, len(self._table))
         if interval:
@@ -233,8 +234,8 @@ class Exchanges:
         """Schedule an early push/pull, 5 to 10 gossip intervals after a join.
 
         Members that join concurrently learn of each other only by gossip, which occasionally misses
-        a member. Without this exchange, that member would be missing until the next periodic
-        push/pull.
+        a member. Without the early push/pull, the missed member would stay unknown until the next
+        periodic push/pull.
         """
         config = self._core.config
         if not config.push_pull_interval:
@@ -245,7 +246,7 @@ class Exchanges:
             self._arm_push_pull(delay)
 
     def stop(self) -> None:
-        """Close every stream and open no more, because the member has left."""
+        """Close every stream and abort all joins, because this member has left the cluster."""
         for stream in list(self._streams.values()):
             if stream.join is not None:
                 stream.join.give_up("left")
@@ -273,14 +274,14 @@ class Exchanges:
             raise QueueFull("outbound streams", limit)
 
     def join(self, seeds: Sequence[Address], names: Sequence[str] = ()) -> int:
-        """Exchange states with each seed; `JoinFinished` reports the result."""
+        """Start a push/pull with each seed; return the join's ID, which `JoinFinished` reports."""
         join = _Join(self._next_join, tuple(seeds), [None] * len(seeds), tuple(names))
         self._next_join += 1
         self._begin(join)
         return join.number
 
     def contact(self, addresses: Sequence[Address]) -> None:
-        """Exchange states with the members at `addresses`; no `JoinFinished` event is emitted."""
+        """Start a push/pull with each of `addresses`, without emitting a `JoinFinished` event."""
         self._begin(_Join(0, tuple(addresses), [None] * len(addresses)))
 
     def _begin(self, join: _Join) -> None:
@@ -288,7 +289,7 @@ class Exchanges:
             self._join_next(join)
 
     def message(self, node: Node, payload: bytes) -> int:
-        """Send a user message on a stream and return its number."""
+        """Send a reliable user message on a new stream, and return the stream's number."""
         stream = self._open(node.address, USER)
         stream.name, stream.payload = node.name, payload
         self._connect(stream)
@@ -302,7 +303,7 @@ class Exchanges:
         self._connect(stream, timeout)
 
     def push_pull_next(self) -> None:
-        """Exchange states with the next member that acknowledges a probe.
+        """Start a push/pull with the next member that acknowledges a probe.
 
         Deviation: memberlist chooses any member that it considers alive. If that member has just
         died, and a member of another cluster now has its address, the exchange would merge both
@@ -370,7 +371,7 @@ class Exchanges:
         self._fail(stream, "timeout")
 
     def _fail(self, stream: _Stream, reason: str, detail: str = "") -> None:
-        """Abort a stream, and report the failure to the component that opened it."""
+        """Close a stream, and report the failure to the failure detector or in an event."""
         self._close(stream)
         if stream.purpose is PING:
             assert stream.probe is not None
@@ -387,8 +388,9 @@ class Exchanges:
     def accepted(self, source: Address) -> int:
         """Accept an inbound stream and return its number.
 
-        At `streams_max`, the inbound stream that has been idle longest is evicted, if it has been
-        idle for at least `SILENCE_MAX` seconds. Otherwise the new stream is rejected immediately.
+        If `streams_max` inbound streams are open, the stream that has been idle longest is evicted.
+        If no stream has been idle for at least `SILENCE_MAX` seconds, the new stream is rejected
+        instead.
         """
         number = self._next_accepted
         self._next_accepted += 2
@@ -407,7 +409,8 @@ class Exchanges:
     def opened(self, number: int) -> None:
         """Build and send the request of a stream that has just connected.
 
-        The request is not built earlier, so that it contains the current state.
+        The request is not built earlier, so that a push/pull request contains the current member
+        list.
         """
         stream = self._streams.get(number)
         if stream is None or stream.opened or stream.purpose is SERVE:
@@ -546,7 +549,7 @@ class Exchanges:
             ended(False)
 
     def _seed_answered(self, join: _Join, place: int, answered: bool) -> None:
-        """Exchange states with a seed if the expected member acknowledged the ping."""
+        """Start a push/pull with a seed if its ping was acknowledged; otherwise skip the seed."""
         del self._asked[join.number, place]
         if answered:
             self._contact_seed(join, place)
@@ -559,7 +562,7 @@ class Exchanges:
         self._connect(stream)
 
     def _joined(self, stream: _Stream, reason: str) -> None:
-        """Record a seed's outcome, if the stream belongs to a join."""
+        """If `stream` belongs to a join, record its seed's outcome; `reason` is "" for success."""
         if stream.join is not None:
             self._seed_ended(stream.join, stream.seed, reason)
 

@@ -1,11 +1,11 @@
 """Heal a partition that lasted so long that both sides have forgotten each other.
 
-This module owns the seeds of joins and the list of lost members, which are members that were
-declared dead or could not be reached. An address does not identify a member, because the address
-may since have been assigned to another member, possibly in another cluster. A lost member is
-therefore pinged by name, with one small packet, and states are exchanged only if it responds. Two
-kinds of seeds are contacted without that ping: seeds at which no member was ever reached, and host
-names, which may resolve to a different address each time.
+This module remembers the seed addresses of earlier joins, and the lost members, which are members
+that were declared dead or could not be reached. An address does not identify a member, because the
+address may since have been assigned to another member, possibly in another cluster. A lost member
+is therefore pinged by name, with one small packet, and a push/pull follows only if the member
+responds. Two kinds of seeds are contacted without that ping: seeds at which no member was ever
+reached, and host names, which may resolve to a different address each time.
 
 The cluster's total rate of contact attempts is independent of the cluster's size, and each of n
 members makes 1/n of the attempts. A seed or a dead member's address therefore receives no more
@@ -30,10 +30,10 @@ from memberlist.timers import Timer
 
 #: Maximum number of remembered seeds; the oldest seeds are forgotten first.
 SEEDS_MAX: Final = 64
-#: The number of times per round that each lost member is pinged and each seed is tried, summed over
-#: all members.
+#: The average number of times per `heal_interval` that the cluster as a whole pings each lost
+#: member and tries each seed. The members share these attempts.
 TRIES: Final = 2
-#: The maximum number of lost members that one member pings in a round.
+#: The maximum number of lost members that one member pings in one healing round.
 ASKED_MAX: Final = 128
 
 
@@ -43,8 +43,8 @@ class _Seed:
 
     Attributes:
         address: The address as the application passed it.
-        reached: Whether a member was ever reached there. If so, healing pings that member by name
-            if it is lost.
+        reached: Whether a member was ever reached at the address. If that member is later declared
+            dead, it is pinged by name, like any other dead member.
         failing_since: When the address stopped responding; None if the last attempt succeeded.
     """
 
@@ -54,7 +54,10 @@ class _Seed:
 
 
 class Healer:
-    """Tries to contact lost members and seeds, at most once per `heal_interval`."""
+    """Heals partitions by periodically contacting dead members and the seeds of earlier joins.
+
+    The delay between two rounds is a random 50 to 100 percent of `heal_interval`.
+    """
 
     def __init__(
         self,
@@ -71,7 +74,7 @@ class Healer:
             table: The member table.
             ask: Pings a named member at an address once, and invokes a callback if the ping is
                 acknowledged.
-            contact: Exchanges states with the members at the given addresses.
+            contact: Starts a push/pull with the members at the given addresses.
         """
         self._core = core
         self._table = table
@@ -86,13 +89,13 @@ class Healer:
 
     @property
     def remembered(self) -> tuple[str, ...]:
-        """Names of lost members that are no longer in the table but are still contacted."""
+        """The names of dead or unreachable members that are not in the table, but are retried."""
         return tuple(self._remembered)
 
     # --- lost members and seeds --------------------------------------------------------------
 
     def add_seeds(self, seeds: Sequence[Address]) -> None:
-        """Remember the seeds of a join."""
+        """Remember the seed addresses of a join, so that healing rounds can retry them."""
         for address in seeds:
             key = canonical(address)
             self._seeds.pop(key, None)
@@ -113,13 +116,13 @@ class Healer:
             seed.failing_since = self._core.now
 
     def remember(self, name: str, address: Address) -> None:
-        """Remember a lost member that is not in the table.
+        """Remember a dead or unreachable member that is not in the table, to ping it later.
 
-        If the list then exceeds `remembered_max`, a member from the middle of the list is dropped.
-        The members that were lost first and last are kept, because a partition may begin before or
-        after a series of crashes that fills the list. Members at seed addresses are dropped only if
-        no other member can be dropped, because the other side of a partition may know no other
-        members.
+        If more than `remembered_max` members are remembered, a member from the middle of the list,
+        which is in order of insertion, is dropped. The members that were lost first and last are
+        kept, because a partition may begin before or after a series of crashes that fills the list.
+        Members at seed addresses are dropped only if no other member can be dropped, because a seed
+        may be the only member that both sides of a partition remember.
         """
         limit = self._core.config.remembered_max
         self._remembered.pop(name, None)
@@ -145,7 +148,7 @@ class Healer:
     # --- rounds ------------------------------------------------------------------------------
 
     def wake(self) -> None:
-        """Arm the timer, if there are seeds or lost members."""
+        """Schedule a healing round if none is pending and any seed or member is remembered."""
         interval = self._core.config.heal_interval
         if self._timer is None and interval and (self._seeds or self._remembered):
             delay = interval * (0.5 + 0.5 * self._core.rng.random())
@@ -165,7 +168,7 @@ class Healer:
         self.wake()
 
     def _ask_the_lost(self, share: float) -> None:
-        """Ping some lost members by name, and exchange states with those that respond.
+        """Ping a random fraction `share` of the dead members; push/pull with any that responds.
 
         The number of pings grows with the number of lost members. The time to find a reachable
         member therefore does not depend on how many members are permanently lost.
@@ -183,11 +186,11 @@ class Healer:
                 self.look_for(name, address)
 
     def look_for(self, name: str, address: Address) -> None:
-        """Ping a member by name at an address, and exchange states with it if it responds."""
+        """Ping the member `name` at `address`, and start a push/pull if the member responds."""
         self._ask(name, address, partial(self._contact, [address]))
 
     def _lost(self) -> list[tuple[str, Address]]:
-        """Return the lost members' names and addresses.
+        """Return the name and address of each remembered member and each dead table member.
 
         Remembered members that have rejoined, or whose `remembered_time` has expired, are removed.
         """
@@ -204,7 +207,7 @@ class Healer:
         return {node.address for node in self._table if node.state <= SUSPECT}
 
     def _try_seeds(self, share: float) -> None:
-        """Exchange states with each seed that `_is_due` selects.
+        """Start a push/pull with each remembered seed that is due for a retry in this round.
 
         A seed is skipped if an alive or suspect member has the seed's address.
         """
@@ -224,8 +227,8 @@ class Healer:
         """Return whether to try a seed now; remove a seed that has failed for `remembered_time`.
 
         A member without live peers tries all seeds, because a seed may have started late or been
-        replaced. A member with live peers tries only host names, and seeds at which no member was
-        ever reached.
+        replaced. A member with live peers tries only seeds that are host names or at which no
+        member was ever reached, each with the probability `share`.
         """
         if alone:
             return True

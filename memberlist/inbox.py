@@ -29,8 +29,8 @@ from memberlist.wire.packet import PacketCodec
 #: send a packet, filled with gossip, to an address that the ping specifies.
 ASKED_MAX: Final = 16
 
-#: Handles a message with its type byte, given the address that the packet came from. Returns True
-#: if the rest of the packet was meant for another member.
+#: A function that handles one message, given the message (including its type byte) and the packet's
+#: source address. The function returns True if the rest of the packet was meant for another member.
 Handler: TypeAlias = Callable[[bytes, Address], bool | None]
 
 
@@ -38,7 +38,7 @@ class Inbox:
     """Dispatches each message of a packet to the component that handles it.
 
     Attributes:
-        handlers: The function that handles a message, by its type byte.
+        handlers: The handler function for each message type, keyed by the type byte.
     """
 
     def __init__(

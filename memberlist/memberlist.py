@@ -87,12 +87,12 @@ def _packet_codec(
 class Memberlist:
     """One member's state machine; the caller supplies network data and time, and executes effects.
 
-    Every input takes the caller's monotonic time in seconds as its last positional argument and
-    queues outputs; `poll` returns them one by one. Options are keyword arguments.
+    Every input method takes the caller's monotonic time in seconds as its last positional argument,
+    and queues outputs, which `poll` returns one by one. Options are keyword arguments.
 
     Args:
         name: The member's name, which must be unique in the cluster and 1 to 512 bytes of UTF-8.
-            Serf allows at most 128.
+            Serf allows at most 128 bytes.
         address: The IP and port at which peers reach this member by UDP and TCP. Pass None for a
             transport that delivers messages to named peers. With None, the only effect is
             `SendMessage`, the only network input is `receive_message`, and each address is
@@ -107,8 +107,8 @@ class Memberlist:
         incarnation: The highest incarnation that this member used before a restart, if known. The
             member starts with `incarnation` + 1, capped at the maximum, so that its new record
             overrides its records from before the restart.
-        keyring: Keys to encrypt with; you may change them at any time. An empty keyring encrypts
-            nothing until a key is added.
+        keyring: The gossip encryption keys; you may change them at any time. While the keyring is
+            empty, nothing is encrypted.
         entropy: Returns random bytes for nonces. The default is the operating system's generator.
         user_state: Returns the application state for a push/pull; its argument is True for a join.
         accept: Called with the record of each new or changed member. Return False to reject the
@@ -118,8 +118,8 @@ class Memberlist:
         stream_ping: Returns whether a member may be pinged over TCP; used only if
             `config.stream_pings` is set.
         known: Members to treat as alive at the start, for example from a snapshot. If some of these
-            members are no longer running, the failure detector declares them dead. State machines
-            that are given the same `Roster` share its memory.
+            members are no longer running, the failure detector declares them dead. To save RAM,
+            pass the same `Roster` to several state machines; they share its records.
 
     Raises:
         ValueError, TypeError: An argument is out of range or has the wrong type.
@@ -233,7 +233,7 @@ class Memberlist:
 
     @property
     def node(self) -> Node:
-        """This member's record."""
+        """This member's own `Node`: its name, address, metadata, incarnation and state."""
         return self._table.own
 
     @property
@@ -252,7 +252,7 @@ class Memberlist:
         return tuple(self._table)
 
     def member(self, name: str) -> Node | None:
-        """Return a member's record regardless of its state, or None. O(1)."""
+        """Return the member `name`, even if it is dead or has left; None if it is unknown. O(1)."""
         return self._table.get(check_text(name, "name"))
 
     @property
@@ -267,7 +267,7 @@ class Memberlist:
 
     @property
     def is_disputed(self) -> bool:
-        """Whether this member is checking a name conflict over its own name.
+        """Whether this member is checking if another process is using this member's name.
 
         The check is a ping to the other address at which the name was announced.
         """
@@ -280,7 +280,7 @@ class Memberlist:
 
     @property
     def is_over(self) -> bool:
-        """Whether the leave is complete. If so, inputs are ignored until `rejoin`."""
+        """Whether this member has finished leaving; if so, inputs are ignored until `rejoin`."""
         return self._over
 
     def dump(self) -> dict[str, Any]:
@@ -324,7 +324,7 @@ class Memberlist:
         return outputs.popleft() if outputs else None
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` must be called, or None if no timer is set. Pure."""
+        """Return when `handle_timeout` must be called, or None if no timer is set."""
         return self._core.timers.next()
 
     def handle_timeout(self, now: float) -> None:
@@ -415,7 +415,7 @@ class Memberlist:
         self._exchanges.opened(stream)
 
     def stream_received(self, stream: int, data: bytes, now: float) -> None:
-        """Process the next bytes of a stream, split at any position.
+        """Process the next bytes received on a stream; `data` need not be a whole message.
 
         Raises:
             TypeError: `data` is not `bytes`.
@@ -440,9 +440,10 @@ class Memberlist:
         names: Sequence[str] = (),
         remember: bool = True,
     ) -> int:
-        """Exchange states with each seed and return the join's number.
+        """Join a cluster by exchanging member lists with each seed; return the join's ID.
 
-        Outputs: stream effects, events for the members learned, and finally `JoinFinished`.
+        Outputs: stream effects, events for the newly discovered members, and finally
+        `JoinFinished`.
 
         Args:
             seeds: The addresses to contact. A host may be a name that the driver resolves. If this
@@ -474,7 +475,7 @@ class Memberlist:
         return self._exchanges.join(seeds, names)
 
     def leave(self, now: float, *, timeout: float = 5.0) -> None:
-        """Announce that this member is leaving; `MemberlistLeft` follows after the gossip is sent.
+        """Announce that this member is leaving; `MemberlistLeft` is emitted once the leave ends.
 
         A second call changes nothing.
 
@@ -496,8 +497,8 @@ class Memberlist:
     def rejoin(self, now: float) -> None:
         """Rejoin the cluster after a `leave`, or cancel a leave in progress.
 
-        This member announces a higher incarnation to the members that it knew, and exchanges states
-        with one of them. Also call `join` if those members may no longer be running.
+        This member announces a higher incarnation to the members that it knew, and exchanges member
+        lists with one of those members. Also call `join` if those members may no longer be running.
 
         Raises:
             ValueError: `leave` was not called before.
@@ -537,11 +538,12 @@ class Memberlist:
         return self._healer.forget(name, None if node is None else node.address) or known
 
     def look_for(self, name: str, address: Address, now: float) -> None:
-        """Ping a member by name at an address, and exchange states with it if it responds.
+        """Ping the member `name` at `address`, and exchange member lists if it responds.
 
-        Without this call, lost members are contacted automatically for `config.remembered_time`. If
-        a different member now has the address, that member receives one ping and no state is
-        exchanged. This member therefore cannot join another cluster by mistake.
+        Dead members are contacted automatically for `config.remembered_time` seconds, so this call
+        is needed only for other members or for an immediate attempt. If a different member now has
+        the address, that member receives one ping and no state is exchanged. This member therefore
+        cannot join another cluster by mistake.
 
         Raises:
             ValueError: `address` is not an IP and a port.
@@ -559,7 +561,7 @@ class Memberlist:
         self._healer.look_for(name, address)
 
     def update_meta(self, meta: bytes, now: float) -> None:
-        """Announce new metadata, under a new incarnation.
+        """Replace this member's metadata, and gossip the change with a higher incarnation.
 
         Raises:
             PayloadTooLarge: `meta` exceeds `config.meta_size_max`, or does not fit in a packet.
@@ -571,7 +573,7 @@ class Memberlist:
         self._membership.renew(meta, min(self.incarnation + 1, INCARNATION_MAX))
 
     def update_address(self, address: Address, now: float) -> None:
-        """Announce a new address, under a new incarnation.
+        """Change this member's advertised address, and gossip it with a higher incarnation.
 
         The driver must already listen on the new address. The member table and the active
         suspicions are unchanged. Other members first ping the old address, and accept the new
@@ -609,7 +611,7 @@ class Memberlist:
     def broadcast(
         self, payload: bytes, now: float, *, key: str | None = None, priority: int = 0
     ) -> int:
-        """Gossip a payload to all members and return its number.
+        """Gossip a payload to all members, and return the broadcast's ID.
 
         Outputs: one `BroadcastFinished`. Each receiver emits `MessageReceived`, possibly more than
         once. As in memberlist, the receiving application must detect duplicates, and must forward
@@ -657,7 +659,7 @@ class Memberlist:
             payload: The data. A best-effort payload must fit in a packet, and a reliable payload
                 must not exceed `config.user_message_size_max`.
             now: The current time.
-            reliable: Whether to use a stream.
+            reliable: Whether to send the message over a stream (TCP) instead of in a datagram.
 
         Returns:
             The message's number, or 0 for a best-effort message, whose outcome is not reported.
@@ -744,7 +746,7 @@ class Memberlist:
         self._finish(told=self._news.farewell_told)
 
     def _finish(self, *, told: bool) -> None:
-        """Stop all components; queued outputs can still be polled."""
+        """Complete the leave: stop all components, and emit `MemberlistLeft`."""
         self._over = True
         self._exchanges.stop()
         self._detector.stop()

@@ -20,7 +20,8 @@ from typing import Final
 from memberlist.node import ALIVE, DEAD, LEFT, SUSPECT, Node
 from memberlist.rosters import OwnNames, Records, Roster, SharedNames, common_directory
 
-#: Minimum number of members at which tables share their identical records.
+#: The minimum cluster size at which the member tables in one process share identical records, to
+#: save memory.
 _SHARED_FROM: Final = 1024
 #: Returns the name of a record; used as a sort key.
 _name: Final = attrgetter("name")
@@ -30,9 +31,10 @@ _kind: Final = attrgetter("versions", "state")
 class MemberTable:
     """Every known member by name, including this member.
 
-    The probe rotation is a Fisher-Yates shuffle that takes one step per probe. Each round is a
-    uniformly random permutation, and a new member gets a random position in the current round. The
-    whole table is therefore never shuffled in a single step.
+    The order in which members are probed comes from a Fisher-Yates shuffle that advances by one
+    step per probe. Each round of probes is a uniformly random permutation of the members, and a new
+    member gets a random position in the current round. The whole table is therefore never shuffled
+    in a single step.
     """
 
     __slots__ = (
@@ -89,8 +91,8 @@ class MemberTable:
     def settle(self) -> None:
         """Save memory by sharing records with other tables in this process.
 
-        After the table has switched to shared records, iteration is ordered by name. The order
-        therefore does not depend on the contents of the other tables.
+        After the table has switched to shared records, iteration is ordered by name. This fixed
+        order keeps a member's behaviour independent of the other tables' contents.
         """
         records = self._records
         if self._size < _SHARED_FROM or 16 * len(records) <= self._size:
@@ -114,11 +116,11 @@ class MemberTable:
         return own
 
     def since(self, name: str) -> float | None:
-        """Return when the member entered its current state; None while it is alive."""
+        """Return when the member became suspect, died or left; None if it is alive or unknown."""
         return self._since.get(name)
 
     def store(self, node: Node, now: float) -> None:
-        """Insert or replace a record. If the member's state changes, record `now` as the time."""
+        """Insert or replace a member's record; if its state changes, `since` becomes `now`."""
         name = node.name
         previous = self.get(name)
         if previous is None:
@@ -164,7 +166,7 @@ class MemberTable:
         return found
 
     def remove(self, name: str) -> None:
-        """Remove a member; its name is removed from the probe rotation lazily, at its next turn."""
+        """Remove a member; its name stays in the probe order until `next_probe` reaches it."""
         node = self.get(name)
         assert node is not None
         self._uncount(node)

@@ -1,9 +1,8 @@
 """The rules for accepting claims about members: alive, suspect, dead, left.
 
-While this member runs, `_store` applies every state change of a known peer, and `renew`, `move` or
-`leave` creates each new record of this member. This module owns running suspicions, refutation, and
-the checks that decide whether a name may move to another address. It is independent of probes,
-packets and streams.
+Every state change of a known peer goes through `_store`. This member's own record changes only in
+`renew`, `move` and `leave`. This module manages suspicions and refutation, and decides whether a
+member may change its address. The module is independent of probes, packets and streams.
 
 A claim is any statement about a member in a message. An `AddressClaim` is a claim that can't be
 decided until an address has been pinged.
@@ -47,7 +46,7 @@ from memberlist.versions import verify_protocol
 from memberlist.wire.codec import encode_alive, encode_dead, encode_suspect
 from memberlist.wire.messages import Dead, PushPull, Suspect
 
-#: Gossip rounds allowed for a suspicion to reach the suspected member and for its refutation.
+#: The number of gossip rounds that a suspected member gets to learn of a suspicion and refute it.
 REFUTATION_ROUNDS = 10
 #: Seconds for which a confirmed name conflict is neither checked nor reported again.
 CONFLICT_QUIET_TIME = 30.0
@@ -68,7 +67,7 @@ class AddressClaim:
 
     Attributes:
         asked: The address that is pinged to check whether the member is still there.
-        other: The record that is announced.
+        other: The announced record, which has a different address than the stored record.
         reply_to: The source address of the announcement.
     """
 
@@ -78,7 +77,7 @@ class AddressClaim:
 
 
 class Membership:
-    """The local view of every member's state, with the evidence for it."""
+    """Applies alive, suspect and dead messages to the member table, and tracks suspicions."""
 
     def __init__(
         self,
@@ -91,16 +90,16 @@ class Membership:
         ask: Callable[[str, Address, Callable[[bool], None]], bool],
         forgotten: Callable[[Node], None],
     ) -> None:
-        """Initialise the rules.
+        """Initialise the component, with no active suspicions.
 
         Args:
             core: Clock, timers and outputs.
             table: The member table.
-            news: Gossips the accepted claims.
-            accept: The application's filter for one member.
-            accept_merge: The application's filter for a whole join.
+            news: Gossips the alive, suspect and dead messages that this member accepts.
+            accept: The application's filter, which returns False to reject a member's record.
+            accept_merge: The application's filter, which returns False to reject a join.
             ask: Pings an address up to twice to check whether a named member is there, and passes
-                the result to a callback. It returns False if no ping can be sent now.
+                the result to a callback. Returns False if too many pings are pending.
             forgotten: Called with each dead member that is removed from the table.
         """
         self._core = core
@@ -158,7 +157,7 @@ class Membership:
                 self._correct(known, source)
 
     def _welcome(self, node: Node, known: Node | None) -> None:
-        """Accept an alive claim, unless a local rule rejects the member."""
+        """Store and gossip an alive record, unless an admission check rejects the member."""
         if known is None:
             self._welcome_newcomers([node])
             return
@@ -177,7 +176,7 @@ class Membership:
             self._core.emit(MemberUpdated(node, known))
 
     def _welcome_newcomers(self, nodes: Iterable[Node]) -> None:
-        """Add unknown members as alive, unless a local rule rejects them."""
+        """Add unknown members as alive, except those that an admission check rejects."""
         accepted: list[Node] = []
         emit, refusal, members = self._core.outputs.append, self._refusal, len(self._table)
         for node in nodes:
@@ -196,7 +195,7 @@ class Membership:
         self._core.emit(NodeRefused(node, reason))
 
     def _correct(self, known: Node, to: Address) -> None:
-        """Send the record `known` to its member, which announced a stale incarnation.
+        """Send a member the stored record about itself, after it announced an old incarnation.
 
         Deviation: memberlist does not correct a restarted member's stale incarnation until the next
         push/pull (memberlist #311).
@@ -217,7 +216,7 @@ class Membership:
         return self._core.name in self._asking
 
     def _moved(self, known: Node, node: Node, source: Address | None) -> None:
-        """Apply the claim that a known name has a new address.
+        """Handle an alive message that gives a known member a different address.
 
         A member that left may change its address immediately. A dead member may change its address
         after `dead_reclaim_time`. Otherwise the old address is pinged first.
@@ -225,7 +224,7 @@ class Membership:
         Deviation: memberlist has only the global timer (memberlist #307), and accepts a move with a
         lower incarnation. Here the incarnation must always be higher, so that a stale record cannot
         move a member. If a member restarts elsewhere with a lower incarnation and its old address
-        does not respond, this member sends it the stored incarnation to exceed.
+        does not respond, this member sends it a suspect message, forcing a higher incarnation.
         """
         if node.incarnation > known.incarnation and self._may_move(known):
             self._welcome(node, known)
@@ -233,7 +232,7 @@ class Membership:
             self._dispute(AddressClaim(known.address, node, source))
 
     def _may_move(self, known: Node) -> bool:
-        """Return whether a name may move to another address without a ping to the old address."""
+        """Return whether a member's new address is accepted without a ping to its old address."""
         if known.state is not DEAD:
             return known.state is LEFT
         since = self._table.since(known.name)
@@ -241,10 +240,10 @@ class Membership:
         return 0 < self._core.config.dead_reclaim_time <= self._core.now - since
 
     def _dispute(self, claim: AddressClaim) -> None:
-        """Ping `claim.asked`, unless the name has a pending claim or a recent conflict.
+        """Check an address change by ping, unless a check is pending or a conflict was just found.
 
-        During the ping, the claiming member may raise its incarnation. The pending claim then takes
-        the newer record, because that member ignores suspicions of older incarnations.
+        If a higher incarnation for the same address is announced during the ping, the pending claim
+        takes that newer record, because the claiming member ignores suspicions of older ones.
         """
         if bool(claim.other.ip) != bool(self._table.own.ip):  # Wrong kind of transport.
             self._refuse(claim.other, "bad-address")
@@ -262,7 +261,7 @@ class Membership:
             self._asking[name] = claim
 
     def _decide_claim(self, claim: AddressClaim, answered: bool) -> None:
-        """Decide a claim, after the ping to its address was acknowledged or timed out."""
+        """Resolve a conflict between two addresses for one name, after the ping has ended."""
         name = claim.other.name
         known = self._get(name)
         self._disputed.pop(name, None)
@@ -375,8 +374,8 @@ class Membership:
     def _expire(self, name: str) -> None:
         """Declare a member dead when its suspicion timer expires.
 
-        If this process was paused, the refutation may still be buffered. The member then gets the
-        minimum timeout once more, counted from now.
+        If this process was paused, the refutation may still be buffered. The suspicion is then
+        extended once, by the minimum suspicion timeout counted from now.
         """
         running = self._running[name]
         suspicion, config = running.suspicion, self._core.config
@@ -404,7 +403,7 @@ class Membership:
 
         Args:
             claim: The claim.
-            source: The packet's source; None for a stream or for a local claim.
+            source: The packet's source address; None for a stream or for a local claim.
             own: Whether the claim comes from the local suspicion timer.
         """
         known = self._get(claim.node)
@@ -443,12 +442,12 @@ class Membership:
     def _could_refute(self, known: Node, verdict: Dead) -> bool:
         """Return whether a member that others declared dead had time to refute the suspicion.
 
-        If this member has no suspicion of that member, or one younger than `REFUTATION_ROUNDS`
-        gossip rounds, the dead message is treated as a suspicion with the minimum timeout.
+        If the local suspicion is absent or younger than `REFUTATION_ROUNDS` gossip rounds, return
+        False and treat the dead message as a suspicion with the minimum timeout.
 
-        Deviation: memberlist accepts the claim. If an accuser can reach only some members, its
-        suspect messages are lost. The suspected members then receive the dead message without any
-        earlier warning.
+        Deviation: memberlist accepts the dead message immediately. But if the sender can reach only
+        some members, its earlier suspect messages may have been lost, so that the suspected member
+        never had a chance to refute them.
         """
         running = self._running.get(known.name)
         if running is None or verdict.incarnation > known.incarnation:
@@ -507,7 +506,7 @@ class Membership:
     # --- this member -------------------------------------------------------------------------
 
     def _alive_about_self(self, node: Node, source: Address | None, accuser: str = "") -> None:
-        """Apply an alive claim about this member; refute wrong data unless the claim is stale."""
+        """Handle an alive claim about this member; refute it if it is wrong and not outdated."""
         own = self._table.own
         if self._core.leaving:
             return
@@ -541,7 +540,7 @@ class Membership:
             self._news.send_plain(to, self.own_message())
 
     def _refute(self, claimed: int, accuser: str, claim: str, source: Address | None) -> None:
-        """Refute a claim by gossiping a higher incarnation, and also sending it to `source`.
+        """Refute a claim: gossip an alive message with a higher incarnation, also to `source`.
 
         Deviation: memberlist's 32-bit incarnation wraps around to 0, which evicts a member
         permanently (memberlist #358). Here the incarnation stays at the maximum. Suspect and dead
@@ -567,7 +566,7 @@ class Membership:
 
         Deviation: memberlist ignores the stale claim. A peer that lost every copy of the refutation
         then declares this member dead although its probes succeed (seen at 30 % loss). Nothing is
-        sent for one probe interval after a refutation, which may still be in transit.
+        sent for one probe interval after a refutation, while that refutation may be in transit.
         """
         if known is None or known.name != self._core.name or source is None:
             return
@@ -575,7 +574,7 @@ class Membership:
             self._news.send_plain(source, self.own_message())
 
     def leave(self) -> None:
-        """Announce this member's leave; claims about it are no longer refuted."""
+        """Gossip that this member is leaving, and stop refuting claims about this member."""
         self._core.leaving = True
         own = self._table.own
         self._table.store(own.replaced(state=LEFT, incarnation=own.incarnation), self._core.now)
@@ -584,7 +583,7 @@ class Membership:
     def stop(self) -> None:
         """Prepare for a `rejoin`: remove dead and left members, and mark suspects as alive.
 
-        This cancels the members' timers. After a `rejoin`, the failure detector probes the former
+        The caller must cancel the timers. After a `rejoin`, the failure detector probes the former
         suspects again.
         """
         self._running.clear()
@@ -618,7 +617,7 @@ class Membership:
             self.renew(own.meta, incarnation)
 
     def renew(self, meta: bytes, incarnation: int) -> None:
-        """Announce this member with the given metadata and incarnation."""
+        """Set this member's metadata and incarnation, and gossip its new alive message."""
         own = self._table.own
         node = Node(own.name, own.address, meta, own.versions, incarnation, ALIVE)
         self._table.store(node, self._core.now)
@@ -627,7 +626,7 @@ class Membership:
     # --- merging -----------------------------------------------------------------------------
 
     def merge(self, state: PushPull, source: Address) -> str | None:
-        """Apply a peer's full state; return the reason if the whole state is rejected, or None."""
+        """Merge a peer's push/pull; return the reason if it is rejected entirely, or else None."""
         get = self._get
         news = [node for node in state.nodes if get(node.name) is not node]
         if reason := self._merge_refusal(state, news):
@@ -675,7 +674,7 @@ class Membership:
             self.suspect(Suspect(node.incarnation, node.name, self._core.name), None)
 
     def _merge_refusal(self, state: PushPull, news: list[Node]) -> str | None:
-        """Return why `state` is rejected, or None; `news` is its new and changed records."""
+        """Return why a push/pull is rejected, or None; `news` holds its new or changed records."""
         alive = {node.versions for node in news if node.state is ALIVE}
         # Keep the order, because the reason names the first incompatible version.
         everyone: dict[bytes, None] = {node.versions: None for node in news}

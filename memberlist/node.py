@@ -17,13 +17,13 @@ from typing import TypeAlias
 from memberlist.errors import DecodeError
 
 #: An endpoint: the IP address as a canonical string, and the port, as `socket` returns them. A
-#: member on a message transport has no endpoint, and its address is `(name, 0)`.
+#: member that is addressed by name, not by IP, has no endpoint, and its address is `(name, 0)`.
 Address: TypeAlias = tuple[str, int]
 
-#: Incarnations and sequence numbers are u32 on the wire.
+#: The maximum incarnation; incarnations are unsigned 32-bit integers on the wire.
 INCARNATION_MAX = 2**32 - 1
 
-#: Longest name in bytes that a decoder accepts; Serf itself allows 128.
+#: The maximum size of a member's name in bytes; Serf allows only 128 bytes.
 NAME_SIZE_MAX = 512
 
 _MAPPED_PREFIX = bytes(10) + b"\xff\xff"
@@ -31,7 +31,7 @@ _OCTETS = tuple(map(str, range(256)))
 
 
 class NodeState(IntEnum):
-    """The four states of a member, with their wire numbers."""
+    """The four states of a member, with the values that the wire protocol uses."""
 
     ALIVE = 0
     SUSPECT = 1
@@ -43,7 +43,7 @@ ALIVE, SUSPECT, DEAD, LEFT = NodeState
 
 
 class Node:
-    """The local view of one member. Treat it as immutable: many tables may share it.
+    """The record of one cluster member; treat it as immutable, because tables may share it.
 
     For speed, the class is not frozen, because a record is created for each distinct gossip
     message. The simulator verifies that records do not change.
@@ -52,7 +52,7 @@ class Node:
         name: The member's name, which is unique in the cluster; 1 to `NAME_SIZE_MAX` bytes of
             UTF-8.
         address: The address at which the member receives packets and streams.
-        meta: The application's bytes, at most 512 as in memberlist.
+        meta: The application's metadata, at most 512 bytes, as in memberlist.
         versions: Six bytes: the minimum, maximum and current protocol version, followed by the same
             three versions of the application.
         incarnation: 0 to `INCARNATION_MAX`; only the member itself increments the incarnation.
@@ -99,7 +99,7 @@ class Node:
         self.checked = False
 
     def replaced(self, *, state: NodeState, incarnation: int) -> Node:
-        """Return this record with another state and incarnation."""
+        """Return a copy of this record with the given state and incarnation."""
         return Node(self.name, self.address, self.meta, self.versions, incarnation, state)
 
     def _key(self) -> tuple[object, ...]:
@@ -179,10 +179,10 @@ def is_ip(host: str) -> bool:
 
 @lru_cache(maxsize=65536)
 def unpack_ip(packed: bytes) -> str:
-    """Return the canonical text of an IP's 4 or 16 bytes.
+    """Convert a packed IP address of 4 or 16 bytes to its canonical string.
 
     Raises:
-        DecodeError: `packed` has another length.
+        DecodeError: The length of `packed` is neither 4 nor 16.
 
     >>> unpack_ip(bytes(15) + bytes([1]))
     '::1'
@@ -197,7 +197,7 @@ def unpack_ip(packed: bytes) -> str:
 
 
 def unpack_ipv4(packed: bytes) -> str:
-    """Return the dotted form of 4 bytes; this is several times faster than `ipaddress`."""
+    """Convert a packed IPv4 address to dotted form, several times faster than `ipaddress`."""
     a, b, c, d = packed
     return f"{_OCTETS[a]}.{_OCTETS[b]}.{_OCTETS[c]}.{_OCTETS[d]}"
 
