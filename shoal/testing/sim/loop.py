@@ -445,6 +445,19 @@ class Loop(BaseSelectorEventLoop):
     def _remove_writer(self, file: Any) -> bool:
         return self._unwatch(WRITE, file)
 
+    async def _accept_connection2(
+        self, factory: Any, connection: Any, *args: Any, **options: Any
+    ) -> None:
+        """Close a connection if its server was closed after accepting it.
+
+        In that case, asyncio leaves a half-built transport, whose `ResourceWarning` could fail an
+        unrelated later test.
+        """
+        if any(isinstance(each, asyncio.Server) and not each.sockets for each in args):
+            connection.close()
+        else:
+            await super()._accept_connection2(factory, connection, *args, **options)  # type: ignore[misc]
+
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
         """Resolve the name of a simulated host."""
         return socket.getaddrinfo(host, port, **options)

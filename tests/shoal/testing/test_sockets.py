@@ -334,3 +334,23 @@ def test_memberlist_runs_on_asyncio_sockets():
     lines = story(simulate(program, Fault(5, "cut", "n3", 15), hosts=3, seconds=20))
     assert {"n2 prints MemberJoined n3", "n2 prints MemberFailed n3"} <= set(lines)
     assert "n2 prints MemberFailed n1" not in lines
+
+
+@pytest.mark.slow
+def test_a_connection_is_closed_if_its_server_closes_right_after_accepting_it():
+    async def program():
+        server = await asyncio.start_server(lambda *_: print("served"), "0.0.0.0", 9000)
+        loop = asyncio.get_running_loop()
+        accept = loop._accept_connection
+
+        def accept_and_close(*args):
+            accept(*args)
+            server.close()
+
+        listener = server._sockets[0]
+        loop.add_reader(listener, accept_and_close, asyncio.Protocol, listener, None, server)
+        reader, writer = await asyncio.open_connection("n1", 9000)
+        print(await asyncio.wait_for(reader.read(), 1))
+        writer.close()
+
+    assert simulate(program, seconds=3).printed == ["b''"]
