@@ -1,4 +1,4 @@
-"""`NodeCore`: a member that also uses the replicated store, entirely on one event loop.
+"""`NodeCore`: the implementation of `shoal.Node`, which runs entirely on one event loop.
 
 Applications use `shoal.Node`. The core owns a member's sockets and files. On a server, the core
 also owns the data directory and the store's connections. `NodeMachine` makes all decisions about
@@ -73,20 +73,23 @@ LOGGER = logging.getLogger("shoal.node")
 #: The default timeout of a store request, in seconds.
 REQUEST_TIMEOUT = 30.0
 
-#: Errors that concern the port rather than the host: the port is in use, or is privileged.
+#: The `errno` values of a failed `bind` that concern the port rather than the host address: the
+#: port is in use, or is privileged.
 _PORT_ERRORS = {errno.EADDRINUSE, errno.EACCES}
 
 
-#: The error numbers that indicate a full disk, and the seconds between restart attempts afterwards.
+#: `FULL` holds the `errno` values that indicate a full disk. `ROOM_INTERVAL` is the number of
+#: seconds between attempts to restart a server that stopped because its disk was full.
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
 ROOM_INTERVAL = 2.0
 
-#: The outputs that `StoreServer` handles, including those triggered by the driver's timer.
+#: The types of state machine output that are passed to `StoreServer`, even if the gossip driver
+#: fetched the output after a timeout.
 _FOR_SERVICE: Final = SendMessage, Persist, Answered, SaveBootstrapState, RoleChanged, LeaderChanged
 
 
 class NodeCore(CoordinationAPI, MemberCore):
-    """A node, for programs that run on its event loop.
+    """A node without a background thread, for code that runs on the node's own event loop.
 
     Arguments and methods are the same as for `shoal.Node`.
 
@@ -94,13 +97,17 @@ class NodeCore(CoordinationAPI, MemberCore):
         replica: The class of the replicated state on a server. A subclass of `NodeCore` may
             override it.
         object_service: The class that serves replicated objects.
-        service: The class that serves the store; simulations replace it.
-        log_writer: The class that writes to the disk.
-        compact_every: Minimum number of entries between two snapshots; a subclass may override it.
+        service: The class that runs the store's connections and disk writes; simulations substitute
+            another class.
+        log_writer: The class that writes the Raft log and the bootstrap state to disk.
+        compact_every: Minimum number of Raft log entries between two snapshots. A subclass may
+            override the value.
         mark: The name of a gossip tag that identifies members whose version supports encrypted
             connections; see `TlsPolicy`.
-        roster: The operator's decisions about which servers vote; set it before startup.
-        majority_after: See `ServerOptions`.
+        roster: A function that returns the operator's decision on whether a server votes; None to
+            choose voters automatically. Set this attribute before startup.
+        majority_after: Seconds after startup after which a majority of `expect` servers is enough
+            to bootstrap a cluster; None to wait indefinitely for all `expect` servers.
     """
 
     replica: type[Replica] = ObjectReplica
@@ -221,7 +228,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         return client
 
     def _why_alone(self) -> str:
-        """Return the reason why no member was found at the addresses in `join=`."""
+        """Return why no member was found at the addresses in `join=`; "" if no join has failed."""
         failure = self._discovery.failure
         if not failure:
             return ""
@@ -328,16 +335,19 @@ class NodeCore(CoordinationAPI, MemberCore):
         return KeyCertificates(lambda: keyring.keys)
 
     def _others(self) -> Iterable[Peer]:
-        """Return the members of other clusters that may use the store. Subclasses override this."""
+        """Return the members of other clusters that may connect to this node's store.
+
+        The default is no members. A subclass may override this method.
+        """
         return ()
 
     async def _relay(self, data: bytes) -> Answer:  # noqa: ARG002 - for subclasses
-        """Handle a request for another cluster; subclasses may forward it."""
+        """Reject a request that is addressed to another cluster; a subclass may forward it."""
         return Refused("this node knows no other cluster to forward the request to")
 
     @property
     def machine(self) -> NodeMachine:
-        """The state machine, for reading state that this class does not expose."""
+        """The node's `NodeMachine`, for reading gossip and Raft state directly."""
         return cast("NodeMachine", super().machine)
 
     def _pump(self) -> None:
@@ -352,7 +362,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     @property
     def leaves_at_end(self) -> bool:
-        """Whether exiting `async with` leaves the cluster."""
+        """Whether the node leaves the cluster when `async with` exits; False for a server."""
         return self._service is None  # a server stays a member so that it can restart
 
     async def start(self) -> None:
@@ -361,7 +371,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         self.machine.searched(asyncio.get_running_loop().time())
 
     async def close(self) -> None:
-        """Stop immediately without leaving, so that a server remains a member of its cluster."""
+        """Stop the node without leaving the cluster, so that a server remains a Raft member."""
         returning = self._returning
         if returning is not None and returning is not asyncio.current_task():
             self._returning = None
@@ -440,7 +450,8 @@ class NodeCore(CoordinationAPI, MemberCore):
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
         """Fail all waiting calls with `reason`.
 
-        If the stop was not requested (`wanted` is false), also halt the store server.
+        `wanted` is False if the node stops because of a failure. In that case, also close the
+        connections of the store client and of the store server.
         """
         super()._end(reason, wanted=wanted)
         self._backend.end(f"the node has stopped: {reason}")
@@ -471,7 +482,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     @property
     def local_client(self) -> LocalClient:
-        """The client that submits requests to the local server without a task per request."""
+        """The client that submits requests to the local server with no asyncio task per request."""
         self._running()
         assert self._local_client is not None
         return self._local_client
@@ -509,12 +520,12 @@ class NodeCore(CoordinationAPI, MemberCore):
 
 
 def is_disk_full(error: BaseException) -> bool:
-    """Return whether a full disk caused an error; the server restarts once the disk has space."""
+    """Return whether the cause of `error` is an `OSError` for a full disk or an exceeded quota."""
     return isinstance(error.__cause__, OSError) and error.__cause__.errno in FULL
 
 
 def is_disk_broken(error: BaseException) -> bool:
-    """Return whether startup failed with a disk or log error other than a full disk."""
+    """Return whether the cause of `error` is a disk or Raft log error other than a full disk."""
     return isinstance(error.__cause__, (OSError, RaftError)) and not is_disk_full(error)
 
 

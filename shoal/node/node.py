@@ -1,4 +1,4 @@
-"""`Node`: a member that also uses the replicated store, for asyncio applications."""
+"""`Node`: a gossip member with access to the replicated store, for asyncio applications."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ __all__ = ["Node"]
 #: The kinds of read that the local server may be able to serve without waiting.
 _QUICK: Final = frozenset({RequestKind.READ, RequestKind.STALE})
 
-#: Seconds between the leader's sweeps for keys that dead clients have left behind.
+#: Seconds between the leader's checks for lock and barrier keys that dead clients have left behind.
 SWEEP_INTERVAL: Final = 2.0
 
 _RECIPE_KEYS: Final = Count("\0shoal/")
@@ -65,18 +65,19 @@ class Node(Member, CoordinationAPI):
             server. The value must be more than half of the servers you start. By default, a server
             without `join` bootstraps a single-server cluster, and a server with `join` waits to be
             added to an existing cluster.
-        store_port: The port that serves the store; 0 for a free port. Other nodes learn the port
-            through gossip.
+        store_port: The TCP port on which a server accepts store requests and Raft messages; 0
+            selects any free port. Other nodes learn the port through gossip.
         timeout: Seconds after which a request to the store fails.
-        consensus: The Raft configuration. `reuse_ids` is always enabled, because a server's ID
-            identifies its disk.
-        bind: As for `Member`.
-        advertise: As for `Member`.
-        join: As for `Member`.
-        tags: As for `Member`, except that the name `shoal` is reserved.
-        key: As for `Member`. The key also encrypts and authenticates the connections to the store.
-        profile: As for `Member`.
-        limits: As for `Member`.
+        consensus: A `raft.Config` with the timeouts and limits of Raft. The option `reuse_ids` is
+            always enabled. That is safe because a server with a new disk gets a new ID.
+        bind: The address on which the node listens for gossip; see `Member`.
+        advertise: The gossip address that other members use to reach this node; see `Member`.
+        join: The addresses of existing members through which to join the cluster; see `Member`.
+        tags: The node's gossip tags; see `Member`. The tag name `shoal` is reserved.
+        key: The cluster's gossip encryption key; see `Member`. The key also encrypts and
+            authenticates the connections to the store.
+        profile: The gossip timing profile; see `Member`.
+        limits: The `serfevents.Config` for events and queries; see `Member`.
         tls: Certificates for connections to the store, instead of the certificates derived from
             `key`. Pass an `ssl.SSLContext`, or three PEM files: the certificate authority, this
             node's certificate and its private key. The files are reloaded when they change.
@@ -138,7 +139,7 @@ class Node(Member, CoordinationAPI):
 
     @property
     def machine(self) -> NodeMachine:
-        """The state machine, for reading state that this class does not expose; see `inspect`.
+        """The node's `NodeMachine`, for reading gossip and Raft state directly; see `inspect`.
 
         Raises:
             NotRunning: The node was not started, or has stopped.
@@ -185,12 +186,12 @@ class Node(Member, CoordinationAPI):
 
 
 class _NodeStore(ShoalStore):
-    """Sends a request by the route that needs the fewest switches between threads.
+    """The store backend of `Node`, which sends each request with the fewest thread switches.
 
     Attributes:
         own_client: A pair of a mailbox and a store client, both for the event loop that started the
-            node. The value is None on a server. Other event loops have no client of their own,
-            because such a loop may stop without closing the client's connections.
+            node. The value is None on a server. Other event loops get no separate client, because
+            such a loop may stop without closing the client's connections.
     """
 
     def __init__(self, node: Node) -> None:
@@ -229,7 +230,7 @@ class _NodeStore(ShoalStore):
         return await self.run(super().send_write(request))
 
     def _serving(self) -> ThreadEngine | None:
-        """Return the engine that runs the local server; None if no local server is running."""
+        """Return the background I/O thread that runs the local server; None if there is none."""
         engine = self._node._engine
         has_server = self._core.keeps_store and not self._core.has_ended
         return engine if has_server and isinstance(engine, ThreadEngine) else None
@@ -250,14 +251,14 @@ class _NodeStore(ShoalStore):
         return client if is_here and not self._core.has_ended else None
 
     def end_own_client(self, reason: NotRunning) -> None:
-        """Fail the requests in flight on the application's loop; any thread may call this."""
+        """Fail the requests of the store client on the application's event loop; thread-safe."""
         if self.own_client is not None:
             mailbox, client = self.own_client
             with suppress(RuntimeError):  # the loop is closed
                 mailbox.post(client.end, str(reason))
 
     async def close_own_client(self) -> None:
-        """Close the client on the application's loop."""
+        """Close the store client that runs on the application's event loop, if there is one."""
         if self.own_client is not None and self.own_client[0].loop is asyncio.get_running_loop():
             (_, client), self.own_client = self.own_client, None
             await client.close()
@@ -266,7 +267,7 @@ class _NodeStore(ShoalStore):
         self.own_client = None
 
     def server_started(self) -> None:
-        """Start the task that deletes the keys that dead clients leave behind."""
+        """Start the task that deletes the lock and barrier keys that dead clients leave behind."""
         self.spawn(self._sweep())
 
     @property
@@ -276,7 +277,11 @@ class _NodeStore(ShoalStore):
         return machine.store is not None and machine.store.raft.leader is not None
 
     async def _sweep(self) -> None:
-        """On the leader, sweep after each change to the recipes' hidden keys."""
+        """Periodically delete the lock and barrier keys that dead clients have left behind.
+
+        Only the leader deletes keys. A round is skipped if no internal key has changed since the
+        last complete round.
+        """
         swept: int | None = None
         while True:
             await asyncio.sleep(SWEEP_INTERVAL)

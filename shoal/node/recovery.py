@@ -1,9 +1,9 @@
 """Recovers a store from one data directory after a majority of the servers is permanently lost.
 
 The server of that directory becomes the only voter, and its whole log is treated as committed. The
-cluster gets a new ID. A lost server that returns therefore belongs to a different cluster, and the
-old majority cannot serve alongside the new majority. New revisions are higher than all revisions of
-the lost cluster; see `shoal.node.server.skipping`.
+cluster gets a new ID. A lost server that returns still has the old cluster ID, so servers of the
+old cluster cannot participate in the recovered cluster. New revisions are higher than all revisions
+of the lost cluster; see `shoal.node.server.skipping`.
 """
 
 from __future__ import annotations
@@ -42,8 +42,10 @@ class LogSummary:
         id: The server's ID.
         cluster: The ID of the server's cluster.
         voters: The IDs of the voters, according to this log.
-        term: The term of the last entry. The log with the highest last term is the most up to date.
-        index: The index of the last entry, which breaks ties between equal terms.
+        term: The term of the last log entry. Among several servers, the server with the highest
+            `term` has the most up-to-date log.
+        index: The index of the last log entry. If two logs have the same `term`, the log with the
+            higher `index` is more up to date.
         damage: A description of the damage; "" for an intact log. For a damaged log, `term` and
             `index` describe the readable part.
     """
@@ -80,8 +82,8 @@ def recover(directory: Path, *, accept_data_loss: bool = False) -> LogSummary:
             was restored from a copy.
 
     Raises:
-        CannotStart: `inspect` fails, the recovery requires `accept_data_loss`, or no data is
-            readable.
+        CannotStart: The directory has no store or no readable data, its server is running, or the
+            recovery requires `accept_data_loss`.
     """
     cluster = os.urandom(8).hex()
     with _using(directory) as path:
@@ -119,8 +121,8 @@ def _using(directory: Path) -> Iterator[Path]:
 def _read(files: Files, path: Path) -> tuple[LogSummary, Stored]:
     """Return the summary and the contents of a store directory.
 
-    If the directory is a replacement for a damaged directory and its log is still empty, read the
-    damaged directory instead.
+    A server moves a damaged store directory aside and creates a new directory. If the log in `path`
+    is still empty, read the most recently moved directory instead.
     """
     summary, stored = _summarise(files, path)
     if not summary.index and (earlier := damaged_directories(path)):

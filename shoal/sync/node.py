@@ -39,18 +39,19 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
             server. The value must be more than half of the servers you start. By default, a server
             without `join` bootstraps a single-server cluster, and a server with `join` waits to be
             added to an existing cluster.
-        store_port: The port that serves the store; 0 for a free port. Other nodes learn the port
-            through gossip.
+        store_port: The TCP port on which a server accepts store requests and Raft messages; 0
+            selects any free port. Other nodes learn the port through gossip.
         timeout: Seconds after which a request to the store fails.
-        consensus: The Raft configuration. `reuse_ids` is always enabled, because a server's ID
-            identifies its disk.
-        bind: As for `Member`.
-        advertise: As for `Member`.
-        join: As for `Member`.
-        tags: As for `Member`, except that the name `shoal` is reserved.
-        key: As for `Member`. The key also encrypts and authenticates the connections to the store.
-        profile: As for `Member`.
-        limits: As for `Member`.
+        consensus: A `raft.Config` with the timeouts and limits of Raft. The option `reuse_ids` is
+            always enabled. That is safe because a server with a new disk gets a new ID.
+        bind: The address on which the node listens for gossip; see `Member`.
+        advertise: The gossip address that other members use to reach this node; see `Member`.
+        join: The addresses of existing members through which to join the cluster; see `Member`.
+        tags: The node's gossip tags; see `Member`. The tag name `shoal` is reserved.
+        key: The cluster's gossip encryption key; see `Member`. The key also encrypts and
+            authenticates the connections to the store.
+        profile: The gossip timing profile; see `Member`.
+        limits: The `serfevents.Config` for events and queries; see `Member`.
         tls: Certificates for connections to the store, instead of the certificates derived from
             `key`. Pass an `ssl.SSLContext`, or three PEM files: the certificate authority, this
             node's certificate and its private key. The files are reloaded when they change.
@@ -103,7 +104,7 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
 
     @property
     def machine(self) -> NodeMachine:
-        """The state machine, for reading state that this class does not expose; see `inspect`.
+        """The node's `NodeMachine`, for reading gossip and Raft state directly; see `inspect`.
 
         Raises:
             NotRunning: The node was not started, or has stopped.

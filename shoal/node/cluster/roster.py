@@ -1,8 +1,9 @@
 """The operator's decisions about which servers vote.
 
-`shoal.Node` and the Consul server leave these decisions to the autopilot. In etcd the operator
-decides with `member add` and `member remove`, and in ZooKeeper with `zoo.cfg`. The etcd and
-ZooKeeper servers therefore give the autopilot a `Roster`. The autopilot then only applies the
+`shoal.Node` and the Consul server leave these decisions to the autopilot, the component that
+changes the Raft configuration automatically. In etcd the operator decides with `member add` and
+`member remove`, and in ZooKeeper with `zoo.cfg`. The etcd and ZooKeeper servers therefore give the
+autopilot a `Roster`. With a roster, the autopilot does not choose voters, and only applies the
 operator's decisions in a safe order.
 """
 
@@ -17,15 +18,16 @@ class Assignment(Enum):
     """The role that the operator has assigned to a server."""
 
     VOTER = auto()
-    """The server votes once it has caught up, and remains a voter while it is down."""
+    """The server becomes a voter once its log has caught up, and stays a voter if it fails."""
     OBSERVER = auto()
     """The server receives the log, but neither votes nor becomes the leader."""
     REMOVED = auto()
     """The server is removed from Raft's configuration and is not added again."""
 
 
-#: Returns the assignment of a server, given its Raft ID and its member name. Only the leader's
-#: roster has an effect. The function must be pure and fast.
+#: A function that returns a server's `Assignment`, given the server's Raft ID and member name. Only
+#: the function on the current leader affects the Raft configuration. The function must be pure and
+#: fast.
 Roster: TypeAlias = Callable[[str, str], Assignment]
 
 

@@ -1,6 +1,7 @@
 """The gossip tag in which a server advertises itself to all members.
 
-Members discover the store's servers from these tags, so addresses are configured only once.
+Members discover the store's servers from these tags, so the servers' store addresses need no
+separate configuration.
 """
 
 from __future__ import annotations
@@ -16,7 +17,8 @@ if TYPE_CHECKING:
     from serfevents import Member
     from shoal.member.remote_member import RemoteMember
 
-#: The name of the server tag. All other tags belong to the application.
+#: The name of the gossip tag in which a store server advertises its ID, port and cluster. All other
+#: tags belong to the application.
 TAG: Final = "shoal"
 
 
@@ -28,7 +30,7 @@ class Stage(Enum):
     PLEDGED = "pledged"
     """The server has promised to bootstrap a cluster with a specific set of servers."""
     FOUNDING = "founding"
-    """All servers in the set have made the same promise; the server is waiting for a leader."""
+    """All initial voters have promised to bootstrap the same cluster, which has no leader yet."""
     MEMBER = "member"
     """The server's cluster has had a leader."""
     REGRESSED = "regressed"
@@ -37,7 +39,7 @@ class Stage(Enum):
     The server must catch up as a learner before it votes again.
     """
     LOOKING = "looking"
-    """The server has existing data and is checking for a clone."""
+    """The server is checking that no other server runs from a copy of its data directory."""
 
 
 class ServerTag(NamedTuple):
@@ -48,9 +50,10 @@ class ServerTag(NamedTuple):
         port: The TCP port that serves the store.
         expect: Number of servers needed to bootstrap a cluster; 0 for a server that only joins one.
         stage: The server's progress in joining a cluster.
-        cluster: The cluster that the server belongs to or is about to bootstrap; "" if there is
-            none.
-        ballot: The ballot of the server's latest promise; 0 if there is none.
+        cluster: The ID of the cluster that the server belongs to or is about to bootstrap; "" if
+            there is none.
+        ballot: The ballot number of the server's latest promise to bootstrap a cluster; 0 if there
+            is none.
         takes_tls: Whether the port accepts encrypted connections. The flag is encoded as a leading
             0 in the port number, which older servers ignore.
         has_objects: Whether the server runs replicated objects. The flag is encoded as a leading 0
@@ -71,7 +74,7 @@ class ServerTag(NamedTuple):
     has_objects: bool = False
 
     def encode(self) -> str:
-        """Return the tag's value."""
+        """Return the fields as one space-separated string, which is the value of the gossip tag."""
         stage, cluster = self.stage.value, self.cluster or "-"
         port = f"0{self.port}" if self.takes_tls else self.port
         expect = f"0{self.expect}" if self.has_objects else self.expect
@@ -79,7 +82,7 @@ class ServerTag(NamedTuple):
 
 
 def parse_server(text: str) -> ServerTag | None:
-    """Return the server that a tag describes, or None if the tag is malformed."""
+    """Parse the value of a server's gossip tag; return None if the value is malformed."""
     parts = text.split(" ", 5)  # the ID is last, because names may contain spaces
     if len(parts) != 6:
         return None
@@ -143,15 +146,16 @@ class ServerInfo(NamedTuple):
 
     @property
     def rank(self) -> int:
-        """The member's priority if several members advertise the same server ID.
+        """The member's priority if several members advertise the same server ID; higher wins.
 
-        `known_servers` selects the member with the highest rank.
+        The rank is 2 for a live member that participates in Raft, 1 for a live member in
+        `Stage.LOOKING`, and 0 for a member that is not alive.
         """
         return self.is_alive + (self.is_alive and self.server.stage is not Stage.LOOKING)
 
 
 def known_servers(members: Iterable[Member | RemoteMember]) -> dict[str, ServerInfo]:
-    """Return the servers among the members, keyed and sorted by ID.
+    """Return the gossip members that advertise a store server, keyed and sorted by server ID.
 
     If two members have the same ID, the live member takes precedence, because the server has moved
     or was renamed. If both are alive, the member that is active in Raft takes precedence.
@@ -169,7 +173,11 @@ def known_servers(members: Iterable[Member | RemoteMember]) -> dict[str, ServerI
 
 
 def find_clone(members: Iterable[Member], id_: str, own: str) -> str:
-    """Return the name of another live, active member with this ID; "" if there is none."""
+    """Return the name of a live member that advertises the server ID `id_`; "" if there is none.
+
+    The member named `own` is ignored, and so are members that do not participate in Raft because
+    they are in `Stage.LOOKING`.
+    """
     for member in members:
         if member.name != own and member.status is Status.ALIVE:
             server = parse_server(member.tags.get(TAG, ""))

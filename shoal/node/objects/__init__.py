@@ -1,6 +1,7 @@
 """Replicated objects: an application's own classes as replicated state machines.
 
-Commands share the log and the client sessions of the store. The I/O thread only checks that a
+A command is a call of a `@shoal.writes` method. Commands use the same Raft log and Raft client
+sessions as the key-value store. The I/O thread does not execute commands, and only checks that a
 command is not a duplicate. Each object has a dedicated thread that executes its commands, so that
 slow code delays neither Raft nor the store.
 

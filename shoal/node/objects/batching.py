@@ -16,7 +16,8 @@ import msgspec
 from shoal.node.objects import messages
 from shoal.node.objects.messages import Body
 
-#: Maximum total size in bytes of a batch's arguments. A batch of one call may be larger.
+#: Maximum total size in bytes of the encoded arguments of the calls in one log entry. A single call
+#: that exceeds this size gets a separate entry.
 BATCH_BYTES_MAX: Final = 16 << 10
 
 
@@ -30,7 +31,9 @@ class _Batch:
 
 
 class Batcher:
-    """Batches the commands of one object. Any event loop may use the batcher.
+    """Combines concurrent calls of a replicated object's `@shoal.writes` methods into batches.
+
+    Any event loop may use the batcher.
 
     Args:
         send: Sends a request, and returns its response.
@@ -41,7 +44,7 @@ class Batcher:
         self._open: dict[object, _Batch] = {}
 
     async def submit(self, call: Body, calls_max: int) -> bytes:
-        """Submit a call, and return its response.
+        """Add a method call to the current batch, and return the call's encoded response.
 
         A log entry contains at most `calls_max` calls.
         """

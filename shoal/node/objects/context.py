@@ -25,15 +25,16 @@ CURRENT: Final[ContextVar[CommandContext | None]] = ContextVar("shoal_command", 
 def command_time() -> float:
     """Return the time at which the leader accepted the current command, as a Unix timestamp.
 
-    The time never decreases between the commands of one object. Outside a command, as in a read or
-    a unit test, this function returns `time.time()`.
+    The time never decreases from one command of a replicated object to the next. Outside a
+    `@shoal.writes` method that a server executes, for example in a read or a unit test, this
+    function returns `time.time()`.
     """
     context = CURRENT.get()
     return time.time() if context is None else context.time
 
 
 def command_random() -> Random:
-    """Return a generator that yields the same numbers for the current command on every server.
+    """Return a `random.Random` that has the same seed on every server for the current command.
 
     The numbers are not suitable for secrets. Outside a command, this function returns a
     `random.SystemRandom`.

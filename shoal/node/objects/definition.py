@@ -76,7 +76,11 @@ def _decorate(method: Any, raises: Raises, *, is_write: bool) -> Any:
 
 
 class Signature(msgspec.Struct, array_like=True, frozen=True):
-    """The description of a method that a server publishes to other servers."""
+    """A replicated method's kind (command or read), parameter names and required parameters.
+
+    Each server publishes its signatures, so that the leader can check that all voters accept a
+    call.
+    """
 
     writes: bool
     parameters: tuple[str, ...]
@@ -179,7 +183,7 @@ class Definition:
         }
 
     def find(self, function: Callable[..., Any]) -> Method:
-        """Return the `Method` for the function that a caller passed.
+        """Return the `Method` that describes `function`, or the class's override of `function`.
 
         Raises:
             TypeError: The function is not a decorated method of the class.
@@ -194,7 +198,7 @@ class Definition:
 
 
 class ServerDefinition(Definition):
-    """A `Definition` with the codec of the class's state, which only servers need."""
+    """The decorated methods of a class, plus the codec with which servers snapshot its state."""
 
     def __init__(self, cls: type) -> None:
         super().__init__(cls)

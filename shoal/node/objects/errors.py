@@ -10,10 +10,10 @@ class NotDeployed(Refused):
 
 
 class MethodFailed(ShoalError):
-    """A method raised an exception that is neither built in nor declared with `raises=`.
+    """A replicated method raised an exception that is neither built in nor listed in `raises=`.
 
     This error is also raised if the method's result does not match its annotation. In both cases
-    the method has run, and its changes remain.
+    the method has run, and its changes to the object are not rolled back.
 
     Attributes:
         type_name: The qualified name of the original exception's class.

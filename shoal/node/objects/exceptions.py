@@ -1,4 +1,7 @@
-"""Transfers a method's exception to the caller, without importing any module that a peer names."""
+"""Encodes a replicated method's exception on the server, and rebuilds it for the caller.
+
+Decoding never imports a module, because the exception's class name comes from another process.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ class _Raised(msgspec.Struct, array_like=True):
 
 
 def type_name(kind: type) -> str:
-    """Return the name by which `MethodFailed` reports a class."""
+    """Return a class's name for `MethodFailed`, with the module unless the class is built in."""
     is_builtin = kind.__module__ == "builtins"
     return kind.__qualname__ if is_builtin else f"{kind.__module__}.{kind.__qualname__}"
 
@@ -54,7 +57,11 @@ def encode_exception(error: BaseException, declared: Sequence[type[Exception]]) 
 
 
 def decode_exception(data: bytes, declared: Sequence[type[Exception]]) -> Exception:
-    """Return the exception to raise at the caller."""
+    """Rebuild the exception that `encode_exception` encoded.
+
+    Return a `MethodFailed` if the exception's class is neither built in nor in `declared`, or if
+    the exception cannot be rebuilt.
+    """
     raised = decode(data, type=_Raised)
     with suppress(Exception):  # the caller's version of the class may differ
         arguments, attributes = decode(raised.details)

@@ -22,14 +22,15 @@ _T = TypeVar("_T")
 _R = TypeVar("_R")
 _P = ParamSpec("_P")
 
-#: Seconds between retries of a rejected call. A server that has just started needs a short time to
-#: publish its methods.
+#: The successive delays in seconds before the retries of a call that was rejected because a server
+#: lacks the method. A server that has just started needs a short time to publish its methods.
 PAUSES: Final = (0.05, 0.05, 0.1, 0.2, 0.4, 0.8, 1.4)
 
 _EXECUTED: Final = (messages.RETURNED, messages.RAISED, messages.TOO_LARGE)
 
 
-#: Definitions are cached, because applications may create a handle for each call.
+#: Returns the `Definition` of a class. The results are cached, because applications may create a
+#: handle for each call.
 _define: Final = lru_cache(maxsize=64)(Definition)
 
 
@@ -45,14 +46,17 @@ class Caller:
     def encode(
         self, function: Callable[..., Any], args: Any, kwargs: Any, *, stale: bool
     ) -> tuple[Method, messages.Body]:
-        """Validate a call; return its method and its request."""
+        """Validate a call's arguments; return the `Method` and the body of the request to send."""
         method = self.definition.find(function)
         if stale and method.writes:
             raise TypeError(f"{method.title} is a command: `stale.call` accepts only reads")
         return method, messages.Body(self.name, method.name, *method.encode_arguments(args, kwargs))
 
     async def send(self, method: Method, request: messages.Body, *, stale: bool) -> bytes:
-        """Return the response of a server that has executed the request."""
+        """Send a method call, and return the encoded response once a server has executed it.
+
+        Raise `NotDeployed` if the servers still reject the call after all retries.
+        """
         kind, store = RequestKind.STALE if stale else RequestKind.READ, self._store
         pauses = iter(PAUSES)
         while True:
@@ -101,7 +105,7 @@ class StaleReplicated(Generic[_T]):
 
 
 class Replicated(Generic[_T]):
-    """A handle for a replicated object; `Node.replicated` returns it.
+    """A handle for calling the methods of a replicated object, returned by `Node.replicated`.
 
     Attributes:
         name: The object's name.
@@ -122,13 +126,15 @@ class Replicated(Generic[_T]):
     ) -> _R:
         """Call a method, and return its result or raise its exception.
 
-        A command runs exactly once on every server. A read is linearizable.
+        A `@shoal.writes` method runs exactly once on every server. A `@shoal.reads` method runs on
+        one server, and is linearizable.
 
         Raises:
             TypeError: The method is not decorated with `writes` or `reads`, or the arguments do not
                 match its annotations.
             NotDeployed: A server lacks the class or the method; nothing was executed.
-            MethodFailed: The method raised an exception that is neither built in nor declared.
+            MethodFailed: The method raised an exception that is neither built in nor listed in the
+                decorator's `raises=`.
             ResponseTooLarge: The method ran, but its result is too large.
             NoAnswer: No server responded within the node's timeout; nothing was changed.
             OutcomeUnknown: The timeout expired, and the command may have run or may still run.

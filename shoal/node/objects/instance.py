@@ -1,4 +1,6 @@
-"""One server's copy of one replicated object. All methods run on the object's thread, in log order.
+"""One server's copy of one replicated object.
+
+All methods of the copy run on the object's dedicated thread, in log order.
 
 If the server's code lacks the class, a method or a migration that the object needs, the copy stops
 executing entries. The copy retains its state and all later entries (the backlog), and includes both
@@ -23,7 +25,8 @@ from shoal.node.objects.exceptions import encode_exception
 from shoal.node.objects.messages import Body
 from shoal.node.objects.state_codec import ConstructorError, canonical
 
-#: Maximum size in bytes of the encoded result of a command, and of a read.
+#: Maximum size in bytes of the encoded result of a command (`RESULT_BYTES_MAX`) and of a read
+#: (`READ_BYTES_MAX`).
 RESULT_BYTES_MAX: Final = 4 << 20
 READ_BYTES_MAX: Final = 32 << 20
 
@@ -35,7 +38,7 @@ _LOST: Final = (
     " empty directory"
 )
 
-#: A command's client session and serial number.
+#: Identifies a command by its Raft client session ID and its serial number in that session.
 CommandId: TypeAlias = tuple[int, int]
 
 
@@ -52,12 +55,14 @@ class Entry(NamedTuple):
 
 
 class Header(msgspec.Struct, array_like=True):
-    """The part of an object's snapshot that every server can read, with or without the class.
+    """The metadata in a replicated object's snapshot; decoding it does not need the class.
 
     Attributes:
-        version: The `snapshot_version` of the state; 0 for the initial state.
-        time: The time of the last command.
-        history: A checksum of the results since the last divergence check.
+        version: The `snapshot_version` of the class that encoded the state; 0 if no state is
+            encoded, in which case the class's constructor creates the state.
+        time: The Unix timestamp of the last executed command.
+        history: A checksum of the commands' results since the servers last compared checksums of
+            the object.
         is_lost: Whether the state is missing because a version 0.1 server omitted it from a
             snapshot.
         results: The responses that are retained for client retries.
@@ -73,15 +78,16 @@ class Header(msgspec.Struct, array_like=True):
 
 
 class Instance:
-    """One copy of an object.
+    """One server's copy of one replicated object, which executes the object's log entries.
 
-    Other threads may read the attributes.
+    Only the object's thread may execute entries, but any thread may read the attributes.
 
     Attributes:
         definition: The definition of the object's class; None if this server lacks the class.
         problem: Why this copy cannot execute entries; "" if there is no problem.
-        digest: The log index, the schema and the checksum of the last divergence check.
-        check_duration: Seconds that the last checksum took.
+        digest: The log index, the state's schema and the state's checksum at the last divergence
+            check, in which the servers compare their copies; None if no check has run.
+        check_duration: The time in seconds that computing the last checksum took.
         diverged_at: The log index at which a check first found that this copy differs from the
             leader's copy; 0 if no difference was found or the copies agree again.
         snapshot_problem: Why the last snapshot or checksum failed; "" if it succeeded.
@@ -96,7 +102,10 @@ class Instance:
         self.restore(Header(), memoryview(b""))
 
     def define(self, definition: ServerDefinition) -> None:
-        """Set the class before the object's thread starts. The caller must queue `load` next."""
+        """Set the definition of the object's class.
+
+        Call this method before the object's thread starts, and then schedule `load` on that thread.
+        """
         self.definition, self.problem = definition, ""
 
     def restore(self, header: Header, state: memoryview) -> None:
@@ -140,7 +149,7 @@ class Instance:
     # --- entries
 
     def apply(self, entry: Entry, body: Body) -> None:
-        """Execute an entry, or add it to the backlog if this copy cannot execute it."""
+        """Execute a log entry, or keep it for later if this server's code cannot execute it."""
         if self.problem or not self._try(entry, body):
             self._backlog.append(entry)
 
@@ -181,7 +190,11 @@ class Instance:
         return True
 
     def _call(self, method: Method, arguments: dict[str, Any], limit: int) -> tuple[bytes, bytes]:
-        """Run a method; return its response and the bytes to add to the history checksum."""
+        """Run a method of the object; return the encoded response and a summary of the outcome.
+
+        For a command, the summary is added to the checksum that detects diverged copies. `limit` is
+        the maximum size of the encoded result in bytes.
+        """
         try:
             result = method.function(self._value, **arguments)
         except BaseException as error:  # noqa: BLE001 - the exception belongs to the caller
@@ -228,7 +241,8 @@ class Instance:
     def response(self, command: CommandId) -> bytes | None:
         """Return the encoded response to a command.
 
-        Return b"" if the command was rejected, and None if the command is still in the backlog.
+        Return b"" if the command was rejected, and None if the command is still queued because this
+        server's code cannot execute it.
         """
         response = self._results.get(command)
         if response is None and not any(entry.command == command for entry in self._backlog):
@@ -236,7 +250,7 @@ class Instance:
         return response
 
     def read(self, body: Body) -> bytes:
-        """Return the response to a read."""
+        """Run the `@shoal.reads` method that `body` names, and return the encoded response."""
         if self.problem:
             return messages.NOT_DEPLOYED + self.problem.encode(errors="replace")
         assert self.definition is not None
@@ -253,7 +267,7 @@ class Instance:
     # --- snapshots
 
     def save(self, retained: AbstractSet[CommandId]) -> tuple[Header, list[Any]] | None:
-        """Return the header and the pieces of a snapshot, or None if the state cannot be encoded.
+        """Return the object's snapshot as a header and chunks of state; None if encoding fails.
 
         Args:
             retained: The commands whose clients may still retry. The stored results of all other
@@ -277,5 +291,5 @@ class Instance:
 
 
 def encode_digest(digest: tuple[int, str, int]) -> bytes:
-    """Return the data of a `VERIFY` entry: the index and the schema, followed by the checksum."""
+    """Encode a (log index, schema, checksum) tuple for the leader's `VERIFY` log entry."""
     return encode(digest[:2]) + encode(digest[2])

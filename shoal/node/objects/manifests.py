@@ -1,7 +1,8 @@
 """Records which replicated objects and methods each server supports.
 
-Each server publishes a manifest under a hidden key of the store. The manifests are replicated, so a
-leader also knows the methods of a voter that is down. A version 0.1 server publishes no manifest.
+Each server publishes a manifest, which lists its objects and their method signatures, under an
+internal key of the store. The manifests are replicated, so a leader also knows the methods of a
+voter that is down. A version 0.1 server publishes no manifest.
 """
 
 from __future__ import annotations
@@ -20,12 +21,13 @@ from shoal.node.objects.messages import Body
 #: The key prefix of the manifests. The rest of each key is a server ID.
 MANIFESTS: Final = "\0shoal/objects/servers/"
 
-#: The prefix of the marker keys, one for each object that has received a command. Version 0.1
-#: preserves these keys but omits the objects from its snapshots, so the keys reveal that an
+#: The prefix of the store keys that mark each replicated object that has received a command. Shoal
+#: 0.1 preserves these keys but omits the objects from its snapshots, so the keys reveal that an
 #: object's state was lost.
 IN_USE: Final = "\0shoal/objects/used/"
 
-#: Maps each object name to its methods, or to the reason why the server cannot execute them.
+#: Maps the name of each replicated object of a server to the object's method signatures by name, or
+#: to a string that explains why the server cannot run the object.
 Manifest: TypeAlias = Mapping[str, dict[str, Signature] | str]
 
 _DECODER: Final = msgspec.msgpack.Decoder(dict[str, dict[str, Signature] | str])
@@ -40,13 +42,13 @@ def _decode(data: bytes) -> Manifest | None:
 
 
 def read_manifest(store: Store, server: str) -> Manifest | None:
-    """Return a server's manifest, or None if it has published none."""
+    """Return the objects and methods that a server has published; None if it published none."""
     entry = store.get(MANIFESTS + server)
     return None if entry is None else _decode(entry.value)
 
 
 def has_object(store: Store, server: str, name: str) -> bool:
-    """Return whether a server has a working copy of an object."""
+    """Return whether the manifest of `server` shows that the server can run the object `name`."""
     return isinstance((read_manifest(store, server) or {}).get(name), dict)
 
 
@@ -69,5 +71,5 @@ def find_obstacle(manifest: Manifest | None, server: str, call: Body, *, writes:
 
 
 def keys_under(store: Store, prefix: str) -> list[str]:
-    """Return the keys that begin with a prefix, without the prefix."""
+    """Return the store's keys that begin with `prefix`, each with `prefix` removed."""
     return [key.removeprefix(prefix) for key in store.range(prefix).keys]

@@ -4,9 +4,9 @@
     response   kind (1 byte), data
 
 No command of `kvstore` begins with `PREFIX`, so the key-value store rejects these entries in the
-same way in every Shoal version. Only a leader turns a `CALL` into a `COMMAND`, after it has
-verified that all voters have the method. A version 0.1 leader appends the `CALL` unchanged, and no
-server executes it.
+same way in every Shoal version. A client sends a `CALL` request, but servers execute only `COMMAND`
+entries. The leader converts a `CALL` to a `COMMAND` after verifying that all voters have the
+method. A version 0.1 leader appends the `CALL` unchanged, and no server executes it.
 """
 
 from __future__ import annotations
@@ -18,17 +18,20 @@ import msgspec
 
 PREFIX: Final = b"\xc1obj"
 
-#: Kinds of requests that clients send.
+#: The prefixes of client requests: `CALL` for a `@shoal.writes` method, and `QUERY` for a
+#: `@shoal.reads` method.
 CALL: Final = PREFIX + b"w"
 QUERY: Final = PREFIX + b"r"
 
-#: Kinds of entries that leaders propose. `COMMAND` executes calls, `CHECK` makes each copy compute
-#: a checksum, and `VERIFY` makes each copy compare its checksum with the leader's.
+#: The prefixes of the log entries that leaders propose. `COMMAND` executes calls, `CHECK` makes
+#: each server's copy of an object compute a checksum, and `VERIFY` makes each copy compare its
+#: checksum with the leader's.
 COMMAND: Final = PREFIX + b"x"
 CHECK: Final = PREFIX + b"c"
 VERIFY: Final = PREFIX + b"v"
 
-#: Kinds of responses. No result of `kvstore` begins with one of these bytes.
+#: The first byte of a response, which identifies the kind of response. No result of `kvstore`
+#: begins with one of these bytes.
 RETURNED: Final = b"\x01"
 RAISED: Final = b"\x02"
 TOO_LARGE: Final = b"\x03"
@@ -62,7 +65,7 @@ _DECODER: Final = msgspec.msgpack.Decoder(Body)
 
 
 def encode(kind: bytes, body: Body) -> bytes:
-    """Encode a request or an entry, with placeholders for the leader's time and seed."""
+    """Encode a request or log entry, with zeros in place of the leader's time and random seed."""
     return kind + bytes(STAMP.size) + msgspec.msgpack.encode(body)
 
 
@@ -90,5 +93,5 @@ def split_response(response: bytes, calls: int) -> list[bytes]:
 
 
 def stamp(call: bytes, time: float, seed: int) -> bytes:
-    """Return the `COMMAND` entry for a `CALL`."""
+    """Convert a client's `CALL` to a `COMMAND` log entry with the leader's time and random seed."""
     return COMMAND + STAMP.pack(time, seed) + call[_BODY_OFFSET:]

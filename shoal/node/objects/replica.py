@@ -1,7 +1,8 @@
-"""The store's replica with replicated objects.
+"""A replica that contains the key-value store and also the replicated objects.
 
-The store and the session table treat an object's entry as an unknown command, exactly as version
-0.1 does. In addition, the entry is queued for the object's thread.
+The key-value store and the Raft session table treat a replicated object's log entry as an unknown
+command, exactly as Shoal 0.1 does. The entry is also queued for the object's thread, which executes
+the entry.
 
 A snapshot without objects uses format version 0. A snapshot with objects uses the following format,
 which Shoal 0.1 rejects:
@@ -35,8 +36,8 @@ _UNKNOWN: Final = read_command(messages.COMMAND)[0]
 _REJECTION: Final = encode_result(Store().apply(_UNKNOWN).result)
 _INTERNAL_KINDS: Final = (messages.CHECK, messages.VERIFY)
 
-#: A snapshot is due when the commands since the last snapshot exceed both this many bytes and the
-#: size of the objects.
+#: A snapshot is due when the total size of the objects' log entries since the last snapshot exceeds
+#: both this many bytes and the size of the objects' state in that snapshot.
 GROWTH_BYTES: Final = 64 << 20
 
 #: When the cost of a snapshot is estimated, this many bytes of object state cost as much as one
@@ -47,15 +48,17 @@ Task: TypeAlias = Callable[[], object]
 
 
 class ObjectReplica(Replica):
-    """One copy of the store and of all objects.
+    """One server's replica of the key-value store and of all replicated objects.
 
     Attributes:
-        instances: The objects by name. Only tasks queued with `schedule` may call their methods.
+        instances: This server's copy of each object, by object name. Only tasks queued with
+            `schedule` may call the methods of a copy.
         tasks: For each object, the tasks that have not been passed to its thread yet. `tasks` is
             None while no `ObjectService` exists, as during startup and recovery. `schedule` then
             runs each task immediately.
-        in_use: The objects that have received commands.
-        unchecked: The objects that have received commands since their last divergence check.
+        in_use: The names of the objects that have received at least one command.
+        unchecked: The names of the objects that have received commands since the servers last
+            compared the objects' checksums.
     """
 
     def __init__(self) -> None:
@@ -81,7 +84,11 @@ class ObjectReplica(Replica):
             self.tasks.setdefault(name, []).append(task)
 
     def begin(self, index: int, entry: bytes) -> Outcome | bytes:
-        """Begin to apply an entry. Queue an object's entry for its thread, unless it is a retry."""
+        """Pass a log entry through the session table, and return the outcome.
+
+        If the entry belongs to a replicated object and is not a duplicate, also queue the entry for
+        the object's thread.
+        """
         outcome = Replica.begin(self, index, entry)
         if type(outcome) is Execute:
             if outcome.payload.startswith(messages.COMMAND):
@@ -118,9 +125,10 @@ class ObjectReplica(Replica):
         return _REJECTION
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002
-        """Return whether a server has a working copy of every object that is in use.
+        """Return whether `server` may become a voter.
 
-        An object is ignored if no server has a working copy of that object.
+        The server must be able to run every replicated object that has received a command. An
+        object is ignored if no server can run that object.
         """
         store = self.store
         names = keys_under(store, IN_USE)
@@ -230,7 +238,7 @@ def _regrouped(pieces: list[Any]) -> Iterator[bytes]:
 
 
 def _split(data: bytes) -> tuple[dict[str, tuple[Header, memoryview]], bytes]:
-    """Return the objects of a snapshot, and the store's snapshot."""
+    """Split a snapshot into each object's header and state, and the key-value store's snapshot."""
     view, offset = memoryview(data), 1 + _WORD
 
     def take() -> memoryview:

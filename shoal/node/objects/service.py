@@ -1,9 +1,10 @@
 """Serves the replicated objects of one server, on the I/O thread.
 
-The service owns the objects' threads, admits commands, publishes the server's manifest, and runs
-the divergence checks. For a check, the leader proposes an entry that makes every copy compute a
-checksum. The leader then proposes a second entry with its own checksum, and each other copy
-compares the two checksums.
+The service owns the objects' threads, checks that all voters can execute a command, and publishes
+the server's manifest (its objects and methods). The service also runs divergence checks, which
+detect differences between the servers' copies of an object. For a check, the leader proposes a log
+entry that makes every copy compute a checksum. The leader then proposes a second entry with its own
+checksum, and each other copy compares the two checksums.
 """
 
 from __future__ import annotations
@@ -39,12 +40,13 @@ from shoal.node.wire.responses import Answer, Done, Retry
 
 LOGGER = logging.getLogger("shoal.node")
 
-#: Seconds between two housekeeping rounds, and the shorter interval that applies until the manifest
-#: is published.
+#: Seconds between two runs of the periodic tasks, which publish this server's list of methods and
+#: run divergence checks. The shorter `STARTUP_INTERVAL` applies until the first publication.
 INTERVAL: Final = 0.5
 STARTUP_INTERVAL: Final = 0.05
 
-#: Checksums use at most `1 / CHECK_SHARE` of the time of an object's thread.
+#: Divergence checks are spaced so that computing checksums takes at most the fraction
+#: `1 / CHECK_SHARE` of the time of an object's thread.
 CHECK_SHARE: Final = 50
 
 _VERDICTS_MAX: Final = 1024
@@ -56,7 +58,8 @@ class ObjectService:
     Args:
         machine: The node's state machine, whose replica must be an `ObjectReplica`.
         definitions: The classes by object name.
-        write: Applies a store command through the leader.
+        write: A function that sends an encoded store command to the leader and returns the
+            response.
         schedule_flush: A function that schedules the server's next flush, which handles the store's
             outputs and calls this service's `flush`.
 
@@ -110,7 +113,11 @@ class ObjectService:
             worker.end()
 
     def metrics(self) -> Iterator[Family]:
-        """Yield gauges that count the diverged objects and the blocked objects."""
+        """Yield two gauges that count this server's replicated objects with problems.
+
+        One gauge counts the objects that differ from the leader's copy. The other gauge counts the
+        objects that this server cannot execute or save in a snapshot.
+        """
         if instances := self._replica.instances.values():
             diverged = sum(bool(each.diverged_at) for each in instances)
             blocked = sum(bool(each.problem or each.snapshot_problem) for each in instances)
@@ -160,7 +167,10 @@ class ObjectService:
             reply(answer)
 
     def _ask(self, name: str, reply: Reply, compute: Callable[[], Answer]) -> None:
-        """Compute a response on an object's thread, after all committed entries are applied."""
+        """Call `compute` on the thread of the object `name`, and pass the result to `reply`.
+
+        The call runs after all log entries that are already queued for that thread.
+        """
         self._replica.schedule(
             name, lambda: self._responses.setdefault(name, []).append((reply, compute()))
         )
@@ -169,7 +179,11 @@ class ObjectService:
     # --- requests
 
     def intercept(self, kind: int, data: bytes, reply: Reply) -> tuple[bytes, Reply]:
-        """Return the request to pass to the store, and the callback for its response."""
+        """Prepare a client request that may call a method of a replicated object.
+
+        Return the request to submit to the store, and the callback for the store's response. For a
+        request that does not concern an object, these are `data` and `reply`, unchanged.
+        """
         if kind == RequestKind.WRITE:
             return self._intercept_write(data, reply)
         if kind not in {RequestKind.READ, RequestKind.STALE} or not data.startswith(messages.QUERY):
@@ -202,7 +216,7 @@ class ObjectService:
         return data, partial(self._committed, body.name, command, obstacle, reply)
 
     def _admit(self, call: Body) -> str:
-        """Return the reason why a call must be rejected; "" if the call is allowed."""
+        """Return why the leader must reject a command; "" if all voters can execute the command."""
         store, configuration = self._replica.store, self._store.raft.configuration
         key = call.name, call.method, call.parameters
         epoch = store.revision, configuration, self._machine.servers
@@ -245,7 +259,10 @@ class ObjectService:
             self._ask(name, reply, partial(_outcome, instance, command, obstacle))
 
     def _read(self, call: Body, reply: Reply, answer: Answer) -> None:
-        """Execute a read, now that the store has reached its read index."""
+        """Run a read method of an object, once `answer` confirms that the read may be served.
+
+        For a linearizable read, the confirmation means that the replica has reached the read index.
+        """
         if type(answer) is not Done:
             reply(answer)
         elif (instance := self._replica.instances.get(call.name)) is None:
@@ -288,7 +305,7 @@ class ObjectService:
         return encode(manifest)
 
     async def _publish_forever(self) -> None:
-        """Keep this server's manifest in the store up to date."""
+        """Keep the store's record of this server's objects and methods up to date."""
         raft, pause = self._store.raft, STARTUP_INTERVAL
         while True:
             await asyncio.sleep(pause)
@@ -310,7 +327,11 @@ class ObjectService:
                 self._lead()
 
     def _lead(self) -> None:
-        """Advance the divergence checks, and delete the manifests of removed servers."""
+        """Do the leader's periodic work for replicated objects.
+
+        Propose the `CHECK` and `VERIFY` entries that are due, and delete the published method lists
+        of servers that are no longer in the Raft configuration.
+        """
         now, replica = self._loop.time(), self._replica
         for name, instance in replica.instances.items():
             digest = instance.digest
@@ -327,7 +348,7 @@ class ObjectService:
                 self._propose(encode_command(Delete(MANIFESTS + server)))
 
     def _report(self, name: str, instance: Instance) -> None:
-        """Report each problem of an object once."""
+        """Log an error, once, if an object cannot run, cannot be saved, or has diverged."""
         subject = f"{self._machine.name}: the replicated object {name!r}"
         if self._is_new(name, "blocked", instance.problem):
             text = "%s cannot run on this server; its commands are queued until a restart: %s"
@@ -349,7 +370,7 @@ class ObjectService:
         return bool(value) and value != previous
 
     def on_defect(self, message: str) -> None:
-        """Report a defect of the application's class; simulations fail the test instead."""
+        """Log a defect in the application's class; simulations override this to fail the test."""
         LOGGER.error("%s", message)
 
 

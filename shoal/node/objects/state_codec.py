@@ -1,9 +1,11 @@
 """Encodes, decodes and checksums the state of an object in small steps.
 
-A msgspec call holds the GIL until it returns, so encoding a large state in one call would stop the
-server's heartbeats. Dictionaries, lists, sets and deques are therefore split into batches.
+A msgspec call holds the GIL until it returns, so encoding a large state in one call would block the
+I/O thread and delay the server's Raft heartbeats. Dictionaries, lists, sets and deques are
+therefore split into batches.
 
-An encoded state is a sequence of frames, each a length (8 bytes, big-endian) and MessagePack:
+An encoded state is a sequence of frames. Each frame is a length (8 bytes, big-endian), followed by
+MessagePack data. The frames follow this grammar:
 
     FIELD name, followed by a value      an attribute; the name is "" for a custom snapshot
     value: WHOLE data                    a value in one piece
@@ -31,7 +33,8 @@ from msgspec.msgpack import Decoder, Encoder, encode
 
 _FIELD, _WHOLE, _DICT, _LIST, _BATCH, _ITEM, _END = range(7)
 
-#: The target size of a batch in bytes, and the maximum number of items in a batch.
+#: The target size in bytes, and the maximum number of items, of one batch: the part of a large
+#: container that is encoded in one msgspec call.
 BATCH_BYTES: Final = 1 << 18
 BATCH_ITEMS: Final = 2048
 
@@ -78,10 +81,11 @@ class _Shape:
     """Describes how the values of an annotated type are split into batches.
 
     Attributes:
-        container: The class of a container that is split; None for any other value.
-        batch: The type of a batch, or of the whole value.
+        container: The container class, such as `dict` or `list`; None if values of the type are
+            encoded in one piece.
+        batch: The type as which one batch is decoded; the annotation itself if `container` is None.
         item: The type of the container's items.
-        keys: The type of a set of the container's keys.
+        keys: `set[K]`, where `K` is the key type of a mapping, and `Any` for other types.
     """
 
     def __init__(self, annotation: Any) -> None:
@@ -112,8 +116,8 @@ class StateCodec:
 
     Attributes:
         version: The class's `snapshot_version`.
-        schema: The snapshot version and the attribute names. Checksums are comparable only between
-            classes with the same schema.
+        schema: A string with the snapshot version and the names of the annotated attributes.
+            Checksums are comparable only between classes with the same schema.
 
     Raises:
         TypeError: The class needs constructor arguments, or its state cannot be encoded.
@@ -309,7 +313,8 @@ def _write(value: Any, annotation: Any) -> Iterator[_Part]:
 def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:
     """Decode the next value from `frames`.
 
-    A decoded container keeps the `default_factory` or `maxlen` of `initial`.
+    `initial` is the attribute's value in a newly constructed object. If `initial` is a
+    `defaultdict` or a `deque`, the decoded container gets the same `default_factory` or `maxlen`.
     """
     kind, raw = next(frames)
     if kind == _WHOLE:

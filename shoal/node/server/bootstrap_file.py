@@ -1,9 +1,9 @@
 """Stores a server's cluster ID and bootstrap promises in two files next to the server's log.
 
-Each change appends a record to the file `cluster` and then to `cluster.copy`. A state is advertised
-only after both writes, so a crash can lose only a state that was not advertised yet. A torn record
-stays in the file and is skipped. If one file is damaged, outdated or missing, it is repaired from
-the other file.
+Each change appends a record to the file `cluster` and then to `cluster.copy`. A server advertises a
+new bootstrap state through gossip only after both writes, so a crash can lose only a state that was
+not advertised yet. A partly written record stays in the file and is skipped. If one file is
+damaged, outdated or missing, it is repaired from the other file.
 
 Like the log, the files are accessed through `Files`, so that tests can simulate crashes.
 """
@@ -24,18 +24,19 @@ _HEAD: Final = 8
 
 
 class BootstrapFile:
-    """The bootstrap state of one server.
+    """Persists one server's ID, cluster ID and promises to bootstrap a cluster.
 
     Args:
         files: The files of the log's directory.
         name: The member's name, for the ID of a new server.
-        log_id: The ID of the log. A state that was written for another log is replaced.
+        log_id: The random ID of the server's Raft log. If the files contain the state for a
+            different log, a new initial state is written.
 
     Raises:
         OSError: The disk failed. `write` can also raise this error.
 
     Attributes:
-        memory: The state that was written last.
+        memory: The most recently written bootstrap state.
         was_there: Whether the files already contained a state for this log.
     """
 
@@ -55,7 +56,7 @@ class BootstrapFile:
             self.write(BootstrapState(f"{name}{id_suffix(log_id)}"))
 
     def write(self, memory: BootstrapState) -> None:
-        """Write a state, and return once it is durable."""
+        """Append the bootstrap state `memory` to both files, and return once it is durable."""
         for file in _NAMES:
             self._append(file, [memory])
         self.memory = memory
@@ -69,18 +70,18 @@ class BootstrapFile:
 
 
 def id_suffix(log_id: bytes) -> str:
-    """Return the suffix of the ID of the server that owns a log."""
+    """Return the suffix of a server ID: a dot and the first 12 hexadecimal digits of `log_id`."""
     return f".{log_id.hex()[:12]}"
 
 
 def read_bootstrap_state(files: Files) -> BootstrapState | None:
-    """Return the most recently written state, or None, without modifying the files."""
+    """Return the latest persisted bootstrap state, or None, without modifying the files."""
     history = _newest(*(_read(files, each) for each in _NAMES))
     return history[-1] if history else None
 
 
 def encode_bootstrap_state(memory: BootstrapState) -> bytes:
-    """Return a state as bytes.
+    """Encode a bootstrap state with MessagePack.
 
     >>> state = BootstrapState("n1.8f03", (Promise(1, ("n1.8f03",)),))
     >>> decode_bootstrap_state(encode_bootstrap_state(state)) == state
@@ -97,7 +98,7 @@ def decode_bootstrap_state(data: bytes) -> BootstrapState:
 
 
 def _newest(first: list[BootstrapState], copy: list[BootstrapState]) -> list[BootstrapState]:
-    """Return the states of the more recent of the two files, without duplicates.
+    """Return the more up-to-date of two files' lists of bootstrap states, without duplicates.
 
     A server never writes the same state twice, except when it repairs one file from the other.
     """
@@ -105,7 +106,7 @@ def _newest(first: list[BootstrapState], copy: list[BootstrapState]) -> list[Boo
 
 
 def _read(files: Files, name: str) -> list[BootstrapState]:
-    """Return the intact records of a file, oldest first."""
+    """Return the bootstrap states in the file `name` that have a valid checksum, oldest first."""
     data = files.read(name) if name in files.names() else b""
     at, states = 0, []
     while at + _HEAD < len(data):

@@ -19,13 +19,14 @@ from shoal.node.wire.framing import FRAME_BYTES_MAX, FrameParser, WireError
 from shoal.node.wire.messages import Hello, RequestKind, decode_hello, decode_request, encode_reply
 from shoal.node.wire.responses import Answer, Done, Retry
 
-#: Maximum number of requests in flight per client.
+#: Maximum number of requests in flight on one client connection.
 REQUESTS_MAX: Final = 4096
 
 #: Maximum size of a handshake frame, in bytes.
 GREETING_BYTES_MAX: Final = 1024
 
-#: Seconds allowed for receiving a frame, from its first byte.
+#: Seconds within which a frame must be complete after its first byte has arrived. If the frame
+#: takes longer, the connection is closed.
 FRAME_TIME: Final = 60.0
 
 
@@ -37,7 +38,7 @@ class Host(Protocol):
     warnings: RateLimitedLog
 
     def take_in(self, receive: Callable[[bytes], None], data: bytes) -> None:
-        """Call `receive(data)`, and handle the resulting outputs."""
+        """Call `receive(data)`, then send the responses and Raft messages that result."""
 
     def connected(self, connection: InboundConnection) -> None:
         """Register a new connection."""
@@ -49,10 +50,10 @@ class Host(Protocol):
         """Schedule the sending of a connection's responses."""
 
     def admit(self, greeting: Hello) -> bool:
-        """Return whether to accept a server's Raft messages."""
+        """Return whether to accept Raft messages from the server whose handshake is `greeting`."""
 
     def receive(self, server: str, body: bytes) -> None:
-        """Receive a server's message."""
+        """Process the encoded Raft message `body` from the server with the ID `server`."""
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:
         """Return an error response if a request is denied; None if the request is allowed."""
@@ -161,7 +162,7 @@ class InboundConnection(FramedConnection):
         return self.session is not None and self._epoch != self._server.security.epoch
 
     def check(self) -> None:
-        """Close this connection if it is plaintext and the TLS policy no longer allows that."""
+        """Close this connection if it is unencrypted and the TLS policy now requires encryption."""
         greeting, security = self._greeting, self._server.security
         if self.session is None and greeting and not security.admits_plain(greeting, self.host):
             self.close()
@@ -171,11 +172,11 @@ class InboundConnection(FramedConnection):
         self._server.answered(self)
 
     def malformed(self, error: WireError) -> None:
-        """Log why the connection is closed."""
+        """Log the protocol error that causes the connection to be closed, with a rate limit."""
         self._server.warnings.tell(str(error), asyncio.get_running_loop().time())
 
     def received(self, body: bytes) -> None:
-        """Handle a handshake, a server's message or a client's request."""
+        """Handle one frame: the handshake, a server's Raft message or a client's request."""
         greeting = self._greeting
         if greeting is None:
             self._greet(decode_hello(body))

@@ -3,8 +3,8 @@
 An increment is a compare-and-swap whose condition contains the counter value that the client
 expects. Before proposing an increment, the leader predicts the counter's value after all entries
 that are already in its log. The leader replaces the client's expected value with that prediction.
-The entry remains a compare-and-swap, so a wrong prediction only costs another attempt. Servers of
-every version apply the entry identically.
+The entry remains a compare-and-swap, so if the prediction is wrong, the comparison fails and the
+client retries. Servers of every version apply the entry identically.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ from shoal.node.state.replicated_store import ReplicatedStore
 
 _MARK: Final = MARK.encode()
 
-#: Maximum size in bytes of an increment request. Larger requests are not searched for `MARK`.
+#: Maximum size in bytes of an increment request. A larger request is never rewritten, and is not
+#: searched for the string `MARK` that identifies increments.
 _REQUEST_MAX: Final = 8192
 
 
@@ -37,7 +38,11 @@ class IncrementPredictor:
         self._term = 0
 
     def rebase(self, request: bytes) -> bytes:
-        """Return the request to propose. Only an increment is rewritten."""
+        """Return `request`, with the predicted counter value if the request is an increment.
+
+        The prediction replaces the value that the client expects. Other requests are returned
+        unchanged.
+        """
         if len(request) > _REQUEST_MAX or _MARK not in request:
             return request
         with suppress(ValueError):  # the store or the client reports a malformed request or value

@@ -78,7 +78,10 @@ class ConnectionLimiter:
         self._guests[connection] = None
 
     def holds(self, connection: Limited, size: int) -> None:
-        """Record the size of a connection's incomplete frame."""
+        """Record that a connection buffers `size` bytes of an incomplete frame.
+
+        Close the least recently active connections while the total exceeds `PARTS_BYTES_MAX`.
+        """
         self._parts_size += size - self._parts.pop(connection, 0)
         if size:
             self._parts[connection] = size
@@ -100,5 +103,5 @@ class ConnectionLimiter:
 
 
 def unauthenticated_max() -> int:
-    """Return the maximum number of connections that have not completed the handshake."""
+    """Return how many connections may be waiting to complete the handshake at one time."""
     return min(UNAUTHENTICATED_MAX, files_max() // 4)

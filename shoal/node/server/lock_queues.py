@@ -1,6 +1,7 @@
 """Wait queues for the locks of version 0.1 clients.
 
-These queues are in a server's memory, because version 0.1 clients write no tickets to the store.
+Newer clients queue for a lock by writing keys to the store. Shoal 0.1 clients write no such keys,
+so each server keeps their queues in memory.
 
 When a lock becomes free, only the first waiter is notified. Otherwise each release would make every
 waiter write to the log, and all but one of those writes would fail.
@@ -25,7 +26,8 @@ from shoal.node.wire.responses import Answer, Done
 #: Seconds that the first waiter has to acquire a free lock before the next waiter is notified.
 TURN: Final = 0.5
 
-#: The first request number for queued clients, above the number of any blocking query or watch.
+#: The first request number that is assigned to a client that waits for a lock. The value is higher
+#: than the request number of any blocking query or watch, so the numbers never collide.
 _NUMBERS: Final = 1 << 48
 
 
@@ -33,18 +35,19 @@ _NUMBERS: Final = 1 << 48
 class _Queue:
     """The clients that wait for one lock, keyed by request number, in order of arrival.
 
-    An `OrderedDict` finds its first entry in constant time; a `dict` scans the removed entries.
+    `replies` is an `OrderedDict`, which finds its first item in constant time. A plain `dict` would
+    have to skip the slots of removed items.
     """
 
     look: Get
     actor: str | None
     replies: OrderedDict[int, Callable[[Answer], None]]
-    #: The blocking query that the queued clients share.
+    #: The number of the blocking query on the lock's key, which all queued clients share.
     wait: int = 0
 
 
 class LockQueues:
-    """The queues for locks at one server.
+    """The in-memory queues of the Shoal 0.1 clients that wait for locks at one server.
 
     Args:
         watches: The watches of the server's replica.
@@ -68,7 +71,8 @@ class LockQueues:
 
         Args:
             look: The command that reads the lock's key.
-            index: The `index` of a response that showed the lock as held.
+            index: The store index of the response in which the client saw that the lock was held.
+                The client waits for a change after that index.
             actor: The identity for access control.
             reply: Called with the key's state when the client is notified.
 
@@ -87,7 +91,7 @@ class LockQueues:
         return number
 
     def leave(self, number: int) -> bool:
-        """Remove a client, and return whether the client was queued."""
+        """Remove the request `number` from its lock's queue; return whether it was queued."""
         queue = self._by_client.pop(number, None)
         if queue is None:
             return False

@@ -54,7 +54,10 @@ class RateLimitedLog:
         self._next: dict[str, float] = {}  # when each reason may be logged again
 
     def tell(self, reason: str, now: float) -> None:
-        """Log a reason, unless it was logged within `REPEAT_INTERVAL`."""
+        """Log that a connection was closed for `reason`.
+
+        Log nothing if the same reason was logged in the last `REPEAT_INTERVAL` seconds.
+        """
         if self._next.get(reason, now) <= now:
             self._next[reason] = now + REPEAT_INTERVAL
             self._logger.warning("%s: closed a connection: %s", self._name, reason)

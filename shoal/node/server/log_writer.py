@@ -1,8 +1,8 @@
 """Writes a server's log on a dedicated thread, with one fsync for all pending writes.
 
 `LogWriter` never writes on the event loop, because a stalled disk would block all members and nodes
-of the process. A server that has a process to itself can use `InlineLogWriter`, which does write on
-the event loop.
+of the process. A server that is the only node in its process can use `InlineLogWriter`, which does
+write on the event loop.
 """
 
 from __future__ import annotations
@@ -30,14 +30,15 @@ FAST: Final = 0.002
 #: Seconds after which a write is considered stalled.
 STALLED: Final = 0.1
 
-#: The number of recent writes that decide whether the disk is fast.
+#: The number of most recent writes whose durations are compared with `FAST` and `STALLED`.
 WINDOW: Final = 8
 
 
 class Worker:
     """A thread with a work queue.
 
-    An executor would cost a future and an extra wake-up for each write.
+    This class is used instead of a `ThreadPoolExecutor`, which would create a future and cause an
+    extra thread wake-up for each call.
     """
 
     def __init__(self, name: str) -> None:
@@ -50,7 +51,7 @@ class Worker:
         self._work.put((function, argument))
 
     def end(self) -> None:
-        """End the thread after all calls submitted so far."""
+        """Make the thread exit once it has run all calls submitted so far; do not wait for it."""
         self._work.put(None)
 
     def join(self) -> None:
@@ -70,7 +71,8 @@ class LogWriter:
         disk: The directory of the log.
         bootstrap_file: The file with the server's cluster ID and bootstrap promises.
         timings: Records the duration of each fsync.
-        on_written: Called with `seq` when everything up to `Persist(seq)` is durable.
+        on_written: Called with the sequence number `seq` when all `Persist` requests up to `seq`
+            are durable.
         on_saved: Called with `number` when `SaveBootstrapState(number)` is durable.
         on_failure: Called with the error if a write fails.
     """
@@ -105,11 +107,12 @@ class LogWriter:
         self._pending.append(persist)
 
     def flush(self) -> int | None:
-        """Start writing the queued `Persist`s with one fsync, unless a write is in flight.
+        """Start writing the queued `Persist` requests with one fsync, unless a write is running.
 
         Returns:
-            The highest durable `seq` if the write completed during this call, and None otherwise.
-            If a `seq` is returned, `on_written` is not called for that write.
+            The highest durable `Persist` sequence number (`seq`) if the write completed during this
+            call, and None otherwise. If a `seq` is returned, `on_written` is not called for that
+            write.
         """
         if not self._pending or self._is_writing:
             return None
@@ -181,7 +184,7 @@ class LogWriter:
 class InlineLogWriter(LogWriter):
     """A log writer that writes on the event loop for as long as the disk is fast.
 
-    This class is for a server that has a process to itself.
+    Use this class only if the server is the only node in its process.
 
     Handing a write to a thread takes longer than a fast write, especially on a shared CPU. If the
     disk stalls, one write blocks the event loop, as if the process were paused. After that, the

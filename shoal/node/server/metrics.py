@@ -17,7 +17,8 @@ class Timings:
     Attributes:
         syncs: Time to make entries durable on the local disk.
         commits: Time from a write request to its response, including replication. Only one request
-            is measured at a time, because the requests of a batch take equally long.
+            is measured at a time, because all requests that are committed together have about the
+            same latency.
         elections: Time from the loss of a leader until this server learns of the next leader.
         request: The number of the request that is being measured, or None.
         sent: Bytes of Raft messages sent, by server ID.
@@ -36,12 +37,12 @@ class Timings:
         self._leaderless_since: float | None = now
 
     def requested(self, request: int, now: float) -> None:
-        """Record the start of a write."""
+        """Start timing the write `request`, unless another write is already being timed."""
         if self.request is None:
             self.request, self._requested_at = request, now
 
     def answered(self, answer: Answer, now: float) -> None:
-        """Record the response to `request`."""
+        """Stop timing the current write, and record its latency if the write was committed."""
         self.request = None
         if isinstance(answer, Done):  # otherwise the entry was not committed
             self.commits.observe(now - self._requested_at)

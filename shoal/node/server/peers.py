@@ -23,8 +23,8 @@ from shoal.node.wire.framing import FrameParser, WireError
 from shoal.node.wire.messages import Hello, encode_hello
 from shoal.node.wire.tls import TlsStream
 
-#: Seconds for which a server's store port must be unreachable before a warning is logged. If the
-#: server has crashed, gossip suspects the server by then, and nothing is logged.
+#: Seconds for which a server's store port must be unreachable before a warning is logged. This time
+#: is long enough for gossip to suspect a crashed server, for which no warning is logged.
 UNREACHED: Final = 5.0
 
 
@@ -83,12 +83,12 @@ class PeerConnection(FramedConnection):
             self.write(b"".join(frames) if len(frames) > 1 else frames[0])
 
     def check(self) -> None:
-        """Disconnect if the server's address has changed. The next message reconnects."""
+        """Close the connection if the server's address has changed; the next `send` reconnects."""
         if self._find() not in (None, self._address):
             self.renew()
 
     def renew(self) -> None:
-        """Disconnect, and connect again with the next message."""
+        """Close the connection; the next `send` reconnects without the usual delay."""
         self._give_up()
         self._next_at = 0.0
         self.close()
@@ -101,7 +101,11 @@ class PeerConnection(FramedConnection):
         self.close()
 
     def _give_up(self) -> None:
-        """Cancel the connection attempt. A task cancelled before it starts runs no cleanup."""
+        """Cancel the current connection attempt, and drop the frames that were queued for it.
+
+        This method does the cleanup, because a task that is cancelled before it starts runs no
+        `finally` block.
+        """
         attempt, self._attempt = self._attempt, None
         if attempt is not None:
             attempt.cancel()
@@ -167,7 +171,7 @@ class PeerConnection(FramedConnection):
 
 
 class PeerConnections:
-    """The connections of one server to all others.
+    """The outbound Raft connections from this server to all other servers.
 
     Args:
         machine: The node's state machine, which tracks the servers.
@@ -204,7 +208,7 @@ class PeerConnections:
             link.end()
 
     def servers_changed(self) -> None:
-        """Reconnect to servers that have moved, or that gossip considers alive again."""
+        """Reset the connections to servers that have a new address or have become alive again."""
         servers = self._machine.servers
         alive = {id_ for id_, known in servers.items() if known.is_alive}
         found, self._alive = alive - self._alive, alive

@@ -1,9 +1,9 @@
 """Runs a server's store on asyncio: its disk, its connections and its pending requests.
 
-The state machine makes every decision. `_flush` fetches the state machine's outputs once per
-event-loop iteration, however many inputs have arrived. Disk writes, messages and responses are
-therefore batched. If at most one request is pending, the outputs are fetched immediately after the
-input instead.
+`NodeMachine`, the sans-I/O state machine, makes every protocol decision, and this module only does
+the I/O. `_flush` fetches the state machine's outputs once per event-loop iteration, however many
+inputs have arrived. Disk writes, messages and responses are therefore batched. If at most one
+request is pending, the outputs are fetched immediately after the input instead.
 """
 
 from __future__ import annotations
@@ -42,7 +42,8 @@ from shoal.storage.log_directory import LogDirectory
 if TYPE_CHECKING:
     from shoal.node.objects.service import ObjectService
 
-#: The first number for relayed requests, above the number of any other request.
+#: The first request number for requests that are relayed to another cluster. The value is higher
+#: than the number of any other request, so the numbers never collide.
 _RELAYED: Final = 1 << 62
 
 
@@ -54,19 +55,20 @@ class Answering(Protocol):
 
 
 class StoreServer:
-    """The server-only part of a node.
+    """The I/O of a store server: its listener, peer connections, log writer and pending requests.
 
     Args:
         machine: The node's state machine.
         disk: The directory of the log.
         memory: The file with the server's cluster ID and bootstrap promises.
         pump: Handles the outputs of `machine`'s gossip protocols, and sets the driver's timer.
-        wake_by: Schedules `handle_timeout` for no later than the given time.
+        wake_by: A function that makes the driver call `machine.handle_timeout` no later than the
+            given time.
         logger: The logger for the store's events.
         on_failure: Called with the error if a write to the disk fails.
         relay: Handles requests for another cluster. The callback must not raise an exception.
         security: Decides which connections are encrypted.
-        log_writer: The class that writes to the disk.
+        log_writer: The class that writes the Raft log and the bootstrap state to disk.
 
     Attributes:
         timings: The latencies of disk syncs, writes and elections.
@@ -222,7 +224,11 @@ class StoreServer:
         )
 
     def _absence(self) -> Answer:
-        """Return the response that explains why this server is inactive."""
+        """Return the error response for a server that is suspended by clone detection.
+
+        The response is `Refused` if another server runs from a copy of this server's data
+        directory, and `Retry` while that check is still in progress.
+        """
         if name := self._machine.copy_of:
             return Refused(f"{name} runs on a copy of this server's directory")
         return Retry(
@@ -245,7 +251,7 @@ class StoreServer:
     # --- the state machine
 
     def schedule_flush(self) -> None:
-        """Schedule one `_flush` for all inputs of this event-loop iteration."""
+        """Schedule `_flush`, which handles the pending outputs, unless it is already scheduled."""
         if not self._is_scheduled:
             self._is_scheduled = True
             self._loop.call_soon(self._flush)
@@ -253,7 +259,8 @@ class StoreServer:
     def defer(self, callback: Callable[[], None]) -> None:
         """Run `callback` in the next flush, after entries are applied and before data is sent.
 
-        Data that the callback queues for a client therefore shares a write with the responses.
+        Data that the callback queues for a client is therefore sent in the same socket write as the
+        responses.
         """
         self._deferred.append(callback)
         self.schedule_flush()
@@ -264,10 +271,10 @@ class StoreServer:
         self.schedule_flush()
 
     def take_in(self, receive: Callable[[bytes], None], data: bytes) -> None:
-        """Call `receive(data)`, and handle the resulting outputs.
+        """Call `receive(data)`, then send the responses and Raft messages that result.
 
-        The outputs are handled immediately if no other request is pending, because there would be
-        nothing to batch.
+        If at most one request is pending, the responses and messages are sent immediately, because
+        there is nothing to batch. Otherwise a flush is scheduled.
         """
         if self._is_scheduled:
             receive(data)
@@ -330,7 +337,7 @@ class StoreServer:
             client.write_frames()
 
     def take(self, output: object) -> None:
-        """Handle one output, or queue it for the next flush."""
+        """Handle one output of the state machine; queue messages and log writes for a flush."""
         if type(output) is Answered:  # faster than `match`, whose class patterns are slow
             if output.request == self.timings.request:
                 self.timings.answered(output.answer, self._loop.time())
@@ -376,7 +383,7 @@ class StoreServer:
         self._peers.servers_changed()
 
     def admit(self, greeting: Hello) -> bool:
-        """Return whether to accept a server's Raft messages."""
+        """Return whether to accept Raft messages from the server whose handshake is `greeting`."""
         self._machine.connected(greeting.id, self._loop.time())
         admitted = self._machine.admit(greeting.id, greeting.cluster, self._loop.time())
         self._schedule_member()
@@ -403,7 +410,7 @@ class StoreServer:
             self.limiter.entered(connection)
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:
-        """Return the replica's error response to a remote request; None to allow the request."""
+        """Return an error response if the replica denies a remote request, and None otherwise."""
         return self._store.replica.refuse(kind, data)
 
     def cover(self, kind: int, answer: Answer) -> Answer:

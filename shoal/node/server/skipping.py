@@ -21,19 +21,21 @@ _MARKER: Final = "recovered"
 
 
 def request_skip(log: LogDirectory) -> None:
-    """Record that the next start must call `skip_lost_numbers`."""
+    """Write the marker file that makes the server call `skip_lost_numbers` at its next start."""
     log.files.append(_MARKER, b"The next start skips the revisions of the lost cluster.\n")
     log.files.sync(_MARKER)
     log.files.sync_directory()
 
 
 def is_skip_pending(log: LogDirectory) -> bool:
-    """Return whether `request_skip` was called and the skip has not completed."""
+    """Return whether the server was recovered and must still call `skip_lost_numbers`."""
     return _MARKER in log.files.names()
 
 
 def skip_lost_numbers(log: LogDirectory, server: str, replica: Replica) -> None:
-    """Replace the log with a snapshot at a much higher index. The caller must reopen the log.
+    """Replace the log with a snapshot whose index is above all indexes of the lost cluster.
+
+    The caller must reopen the log afterwards.
 
     Args:
         log: The log. All of its entries must be committed.

@@ -35,15 +35,17 @@ from shoal.storage.log_directory import Directory, LogDirectory, sync_path
 
 LOGGER = logging.getLogger("shoal.node")
 
-#: The minimum number of voters at which the other voters still form a majority after one voter's
-#: directory is damaged.
+#: The minimum number of voters that a cluster needs to replace a damaged directory automatically.
+#: With fewer voters, the undamaged voters do not form a majority.
 VOTERS_TO_REPAIR: Final = 3
 
 
 def open_store(
     path: Path, name: str, replica: Callable[[], Replica]
 ) -> tuple[LogDirectory, BootstrapFile]:
-    """Open or create the directory of a server. The call blocks.
+    """Open or create a server's store directory; return its Raft log and its bootstrap file.
+
+    The call blocks on disk I/O.
 
     Args:
         path: The directory.
@@ -88,8 +90,8 @@ def check_bootstrap_state(state: BootstrapState | None, log_id: bytes, stored: S
 def replacing(path: Path, name: str, cluster: str) -> Iterator[tuple[LogDirectory, BootstrapFile]]:
     """Yield a new directory that replaces `path` atomically when the block ends.
 
-    The old directory is renamed, and becomes the last item that `damaged_directories` returns. The
-    caller must hold the old directory's lock.
+    The block receives the new directory's log and bootstrap file. The old directory is kept, and is
+    renamed with the suffix `.damaged-N`. The caller must hold the old directory's lock.
     """
     path = path.resolve()
     staged = _staged(path)
@@ -105,7 +107,7 @@ def replacing(path: Path, name: str, cluster: str) -> Iterator[tuple[LogDirector
 
 
 def finish_replacement(path: Path) -> None:
-    """Rename the replacement directory to `path`, if `path` does not exist.
+    """Rename the directory `<path>.new` to `path`, if only `<path>.new` exists.
 
     This function also completes a replacement that a crash interrupted after the old directory had
     been renamed.
@@ -117,7 +119,7 @@ def finish_replacement(path: Path) -> None:
 
 
 def damaged_directories(path: Path) -> list[Path]:
-    """Return the earlier directories that `path` has replaced, oldest first."""
+    """Return the directories `<path>.damaged-N` that `path` has replaced, oldest first."""
     path = path.resolve()
     return sorted(filter(_number, path.parent.glob(f"{path.name}.damaged-*")), key=_number)
 

@@ -1,9 +1,10 @@
 """Decides which store connections are encrypted, and when plaintext is still accepted.
 
-With certificates, both sides of a connection authenticate each other. Older servers support only
-plaintext. To support rolling upgrades, plaintext connections to and from older servers are allowed
-while gossip lists such a server as alive. The gossip itself is encrypted. Once all voters support
-TLS, plaintext between servers is disabled permanently; see `is_sealed`.
+With certificates, both sides of a connection authenticate each other. Servers of older Shoal
+versions support only plaintext. To support rolling upgrades, plaintext connections to and from
+older servers are allowed while gossip lists such a server as alive. That information can be
+trusted, because gossip is encrypted. Once all voters support TLS, plaintext between servers is
+disabled permanently; see `is_sealed`.
 """
 
 from __future__ import annotations
@@ -30,9 +31,9 @@ class TlsPolicy:
             which case anyone may connect.
         machine: The node's state machine, which tracks the members.
         mark: The name of a gossip tag that all members with TLS support have. If `mark` is not
-            empty, plaintext is accepted from clients without that tag, even if no older server
-            exists.
-        others: Returns the members of other clusters that may connect, too.
+            empty, plaintext is accepted from live members without that tag, even if all servers
+            support TLS.
+        others: A function that returns the members of other clusters that may connect to this node.
     """
 
     def __init__(
@@ -66,7 +67,8 @@ class TlsPolicy:
     def epoch(self) -> int:
         """A counter that increases whenever an encryption key is removed from the keyring.
 
-        TLS connections that were accepted in an earlier epoch must be closed.
+        A TLS connection that was accepted before the counter increased must be closed, because the
+        peer may have authenticated with the removed key.
         """
         keys = self._machine.keys
         if keys != self._keys:
@@ -100,7 +102,11 @@ class TlsPolicy:
         return None
 
     def admits_plain(self, greeting: Hello, host: str) -> bool:
-        """Return whether to accept a plaintext connection, such as from an older member."""
+        """Return whether to accept a plaintext connection from `host` with this handshake.
+
+        If this node requires TLS, plaintext is accepted only from known members during a rolling
+        upgrade from a version without TLS.
+        """
         if self._certificates is None or self._certificates.allows_plain:
             return True
         if greeting.role == "server":

@@ -32,12 +32,14 @@ from shoal.node.wire.watch_messages import (
 #: Maximum size of an event in bytes, excluding its key and value.
 _EVENT_BYTES: Final = 128
 
-#: Maximum seconds that a watch waits at a server whose replica is behind the watch's position. The
-#: client then checks whether the store was replaced.
+#: Maximum seconds that a watch waits at a server whose replica is behind the watch's position.
+#: After this time the server responds without changes, so that the client can check whether the
+#: store was replaced.
 AHEAD_TIME: Final = 1.0
 
-#: Seconds after which a server without a leader redirects its waiting watches to other servers. The
-#: server may be partitioned from its peers, and would then never receive the next change.
+#: Seconds after which a server without a leader tells the clients of its waiting watches to retry
+#: at another server. The server may be partitioned from its peers, and would then never receive the
+#: next change.
 LEADERLESS_TIME: Final = 2.0
 
 Reply: TypeAlias = Callable[[Answer], None]
@@ -47,10 +49,10 @@ def next_response(watches: Watches, number: int, place: Cursor) -> WatchResponse
     """Return a watch's next changes, as many as fit in a response; None if there are none.
 
     Args:
-        watches: The replica's watches. If the requested changes were compacted, this function's
-            poll also ends the watch.
-        number: The watch's number. The watch starts at the revision of `place`.
-        place: The cursor of the client's next change.
+        watches: The replica's watches. If the requested changes were compacted, this function also
+            removes the watch from `watches`.
+        number: The ID of the watch in `watches`. The watch must start at `place.revision`.
+        place: The position of the first change that the client has not received yet.
     """
     known = place.seen
     while (batch := watches.poll(number)) is not None:
@@ -82,9 +84,10 @@ def _cut(events: Sequence[Event], batch: WatchBatch, place: Cursor) -> WatchResp
 
 
 def _behind(sent: Sequence[Event], revision: int, place: Cursor) -> Cursor:
-    """Return the cursor that follows the events in `sent`.
+    """Return the position in the history from which a watch continues after the events in `sent`.
 
-    `revision` is the revision of the next event. `place` is the cursor before `sent`.
+    `revision` is the revision of the first event that was not sent. `place` is the position before
+    the first event in `sent`.
     """
     count = sum(event.revision == revision for event in sent)
     return Cursor(revision, count + (place.seen if revision == place.revision else 0))
@@ -98,7 +101,7 @@ class PendingWatches:
 
     Args:
         watches: The replica's watches.
-        schedule: Schedules a call of `answer`.
+        schedule: A function that schedules a call of this object's `answer` method.
         revision: Returns the current revision of the replica.
         has_leader: Returns whether the server knows a leader.
     """
@@ -125,7 +128,7 @@ class PendingWatches:
         self._leaderless: asyncio.TimerHandle | None = None
 
     def wait(self, data: bytes, reply: Reply) -> int:
-        """Start a blocking query; return its number, or 0 if it is rejected."""
+        """Start an encoded blocking query; return its request number, or 0 if it is rejected."""
         self._idle_at = None
         index, timeout, encoded = decode_wait(data)
         command, _, actor = read_command(encoded)
@@ -146,7 +149,7 @@ class PendingWatches:
         return number
 
     def watch(self, data: bytes, reply: Reply) -> int:
-        """Start a watch from a cursor; return its number, or 0 if it is rejected."""
+        """Start an encoded `WATCH` request; return its request number, or 0 if it is rejected."""
         self._idle_at = None
         start, end, place, timeout = decode_watch(data)
         if place.revision > self._revision() + 1:

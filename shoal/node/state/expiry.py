@@ -1,7 +1,8 @@
 """The entries that a leader proposes so that keys and sessions expire.
 
-All replicas take the time from the log. A new leader first aligns the store's clock with its own
-clock (`Rebase`), and then proposes a `Tick` whenever a deadline is due.
+Replicas read no clock, and use the timestamps in log entries instead. A new leader first proposes a
+`Rebase` entry, which aligns the store's clock with the leader's clock. The leader then proposes a
+`Tick` entry whenever a key or session is due to expire.
 """
 
 from __future__ import annotations
@@ -22,11 +23,11 @@ TICK_INTERVAL: Final = 0.5
 
 
 class ExpiryProposer:
-    """Proposes the `Rebase` and `Tick` entries while the local server is the leader.
+    """Proposes the log entries that expire keys and sessions, while this server is the leader.
 
     Args:
         machine: The server's replicated state machine.
-        replica: The replica, which stores the deadlines.
+        replica: The replica, which stores the expiry deadlines of keys and sessions.
         now: The current time.
 
     Attributes:
@@ -45,7 +46,10 @@ class ExpiryProposer:
         self._from = now
 
     def tick(self, now: float) -> bool:
-        """Propose a `Tick` if one is due; return whether one was due."""
+        """Propose a `Tick` entry, which expires keys and sessions, if it is due.
+
+        Return whether the entry was due.
+        """
         if self.due is None or self.due > now:
             return False
         self._from = now + TICK_INTERVAL
@@ -53,11 +57,15 @@ class ExpiryProposer:
         return True
 
     def look(self, now: float, *, has_applied: bool) -> None:
-        """Set the time of the next `Tick`. In a new term as leader, first propose `Rebase`.
+        """Update `due` from the store's next expiry deadline.
+
+        If this server has just become the leader, first propose a `Rebase` entry, which aligns the
+        store's clock with this server's clock.
 
         Args:
             now: The current time.
-            has_applied: Whether the deadlines may have changed since the last call.
+            has_applied: Whether log entries were applied since the last call, so that the expiry
+                deadlines may have changed.
         """
         if self._raft.role is not Role.LEADER:
             self.due = None
@@ -75,6 +83,10 @@ class ExpiryProposer:
                 self.due = max(seconds, self._from, now)
 
     def propose(self, command: Command, now: float) -> None:
-        """Propose an internal command; if it is dropped, the next leader proposes it again."""
+        """Propose a store command that belongs to no client session.
+
+        A dropped proposal is ignored, because the next leader proposes its own `Rebase` and `Tick`
+        entries.
+        """
         with suppress(ProposalDropped):
             self._machine.propose_internal(encode_command(command, now=milliseconds(now)), now)

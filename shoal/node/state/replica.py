@@ -42,12 +42,14 @@ from shoal.errors import ShoalError
 from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused
 from shoal.node.wire.skip import SKIP, decode_skip
 
-#: Maximum size of a response in bytes, unless `answer_max` allows more. Responses are cached in the
-#: session table, which a single command could otherwise fill.
+#: The default maximum size of a response in bytes; `answer_max` raises the limit for large values
+#: and requests. Without a limit, a single response could fill the Raft session table, which caches
+#: responses.
 ANSWER_BYTES_MAX: Final = 1 << 20
 
-#: The decoded form of a command of up to this many bytes is cached. The cache is effective because
-#: repeated renewals of a session, or repeated reads of a key, have identical bytes.
+#: The maximum size in bytes of an encoded command whose decoded form is cached. The cache is
+#: effective because repeated renewals of a session, or repeated reads of a key, have identical
+#: bytes.
 _CACHED_SIZE_MAX: Final = 128
 
 _read_cached: Final = lru_cache(maxsize=256)(read_command)
@@ -78,11 +80,11 @@ def upkeep_entry(command: Command, milliseconds: int) -> bytes:
 
 
 class Replica(SessionState):
-    """One replica of the state.
+    """One server's replica of the key-value store and of the Raft client sessions.
 
     Attributes:
         store: The key-value store. Only `apply` may modify it.
-        sessions: The clients' sessions, with the responses to their last requests.
+        sessions: The Raft client sessions, with the responses to their last requests.
         index: The index of the last applied entry.
 
     >>> from raft.sessions import Register, encode_request
@@ -122,7 +124,8 @@ class Replica(SessionState):
 
         Args:
             server: The server's ID.
-            replaces: Whether the same member is already a voter with a previous disk.
+            replaces: Whether the same member is still a voter under the server ID of a disk that
+                the member has lost.
         """
         return True
 
@@ -185,11 +188,11 @@ class Replica(SessionState):
             raise CannotRestore(f"the store's snapshot cannot be read: {error}") from error
 
     def skip_to(self, index: int) -> None:
-        """Advance to `index`, which exceeds every revision and ID that a lost cluster has issued.
+        """Set the applied index to `index`, which must exceed all revisions of the lost cluster.
 
         This method is called once, on the only server of a recovered cluster, before that server
         takes a snapshot. The store's change history and the clients' sessions are discarded,
-        because neither reflects the lost writes.
+        because both may lack writes that the lost cluster had committed.
         """
         self.store.skip_to(index)
         self.sessions = Sessions()
@@ -200,7 +203,8 @@ class Replica(SessionState):
     def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
         """Execute a command, and return the encoded result.
 
-        The store uses the proposer's timestamp as the current time.
+        The store uses `milliseconds`, the timestamp of the log entry, as the current time. If
+        `milliseconds` is None, the store uses the timestamp inside the command.
         """
         # After `skip_to` the store's index is ahead of the log index.
         index = max(index, self.store.applied_index + 1)

@@ -1,11 +1,12 @@
 """The key-value store as a `raft.statemachine` application, with the same sans-I/O interface.
 
-`ReplicatedStateMachine` orders the tasks, matches results to requests and compacts the log. This
-module runs the state machine's tasks on the `Replica`, and converts the outcomes to wire protocol
-responses. It also adds watches and expiry, which are specific to the store. The module uses no
-sockets, disk or clock, so `raft.testing` can run it like a plain `Raft`. `SendMessage`, `Persist`
-and Raft's events are passed to the driver. `EntriesCommitted` and `SnapshotInstalled` are passed on
-only after the replica has applied the entries or restored the snapshot.
+`ReplicatedStateMachine` emits tasks (apply entries, run a query, take or restore a snapshot) in
+order, matches results to requests and compacts the log. This module runs the state machine's tasks
+on the `Replica`, and converts the outcomes to wire protocol responses. It also adds watches and
+expiry, which are specific to the store. The module uses no sockets, disk or clock, so
+`raft.testing` can run it like a plain `Raft`. `SendMessage`, `Persist` and Raft's events are passed
+to the driver. `EntriesCommitted` and `SnapshotInstalled` are passed to the driver only after the
+replica has applied the entries or restored the snapshot.
 """
 
 from __future__ import annotations
@@ -49,11 +50,12 @@ from shoal.node.state.replica import Replica
 from shoal.node.state.snapshots import COMPACT_EVERY, Snapshots
 from shoal.node.wire.responses import Answer, Answered, Refused, Retry
 
-#: Maximum number of client reads that share one query of the state machine.
+#: Maximum number of linearizable client reads that share one Raft read index request.
 JOINED_MAX: Final = 64
 
-#: Forwarding is off, because clients find the leader themselves. Tasks run immediately, so no queue
-#: limits are needed.
+#: The settings of `ReplicatedStateMachine`. Followers do not forward writes, because clients find
+#: the leader themselves. The queue limits are effectively disabled, because the store runs each
+#: task immediately.
 _SETTINGS: Final = Settings(forwarding=False, requests_max=1 << 40, unapplied_max=1 << 40)
 
 ReplicatedOutput: TypeAlias = Output | Answered
@@ -63,14 +65,14 @@ class ReplicatedStore:
     """One server of a replicated store.
 
     Args:
-        id: As for `Raft`.
-        config: As for `Raft`.
-        rng: As for `Raft`.
+        id: The server's ID in the Raft configuration.
+        config: Raft's timeouts, limits and options.
+        rng: The source of randomness for election timeouts.
         now: The current time.
         stored: The persisted log. The state is initialised from the log's snapshot.
-        compact_every: Minimum number of entries between two snapshots. With a large state, more
-            entries pass between snapshots, so that writing snapshots costs no more than writing the
-            entries.
+        compact_every: Minimum number of entries between two snapshots. If the state is large,
+            snapshots are taken less often, so that writing snapshots costs no more than writing the
+            log entries.
         replica: The initial state; a subclass may support additional commands.
 
     Attributes:
@@ -172,7 +174,7 @@ class ReplicatedStore:
         self._upkeep()
 
     def persisted(self, seq: int, now: float) -> None:
-        """Record that everything up to `Persist(seq)` is durable."""
+        """Record that the writes of all `Persist` outputs up to the number `seq` are durable."""
         self.machine.persisted(seq, now)
         self._upkeep()
 
@@ -198,9 +200,9 @@ class ReplicatedStore:
         """Make all servers persist a commit index that covers the last membership change.
 
         Servers persist the commit index only together with the next entry, so this method proposes
-        an additional entry. Without that entry, an election after a power failure of all servers
-        would still need a majority of the old configuration. The disks of those old voters may no
-        longer exist.
+        an additional entry. Without that entry, if all servers lost power, they would not know that
+        the change was committed, and an election would still need a majority of the old
+        configuration. The disks of those old voters may no longer exist.
 
         Returns:
             Whether the additional entry was accepted.
@@ -221,14 +223,16 @@ class ReplicatedStore:
         self._upkeep()
 
     def step_down(self, now: float) -> None:
-        """Step down, and transfer leadership to the server with the longest log."""
+        """Step down as leader, and ask the most up-to-date follower to start an election."""
         self.machine.step_down(now)
         self._upkeep()
 
     # --- inputs from clients
 
     def execute(self, request: bytes, now: float) -> int:
-        """Execute a session's request exactly once; only the leader can do this.
+        """Propose a Raft client session's request, which is executed exactly once.
+
+        A server that is not the leader responds with `Retry`.
 
         Args:
             request: The request, as `raft.sessions` encodes it. Malformed bytes also get a
@@ -284,8 +288,8 @@ class ReplicatedStore:
     def is_alone(self) -> bool:
         """Whether this server is the leader and only voter, and has applied an entry of its term.
 
-        Every acknowledged write is then applied here, so reading `replica` directly is
-        linearizable.
+        If so, the local replica has applied every acknowledged write, and reading `replica`
+        directly is linearizable.
         """
         raft = self.raft
         is_first = self._applied_term == raft.term and raft.role is Role.LEADER
@@ -344,7 +348,7 @@ class ReplicatedStore:
     # --- housekeeping, after every input
 
     def _upkeep(self) -> None:
-        """Set the time of the next `Tick`, and continue the snapshot."""
+        """Reschedule the expiry of keys and sessions, and continue any snapshot in progress."""
         has_applied, self._has_applied = self._has_applied, False
         self._expiry.look(self.machine.now, has_applied=has_applied)
         if self._snapshots.is_writing:

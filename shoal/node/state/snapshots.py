@@ -19,8 +19,9 @@ COMPACT_EVERY: Final = 10_000
 #: can continue to process writes.
 SNAPSHOT_SHARE: Final = 5
 
-#: The delay in seconds of the timer that is set when the encoding of a chunk starts. The time at
-#: which that timer fires shows how long the encoding took.
+#: Seconds after the start of a snapshot chunk's encoding at which a timer is due. The timer cannot
+#: fire until the encoding has finished, so the actual firing time measures the encoding time
+#: without reading a clock.
 PIECE_TIME_MIN: Final = 0.001
 
 
@@ -44,7 +45,7 @@ class Snapshots:
 
     @property
     def due(self) -> float | None:
-        """When to call `resume`, or None."""
+        """The time at which to call `resume`; None if no call is scheduled."""
         return None if self._writing is None else self._writing.due
 
     def is_due(self, entries: int, size: int, snapshot_size: int) -> bool:
@@ -62,7 +63,7 @@ class Snapshots:
         )
 
     def begin(self, task: TakeSnapshot) -> None:
-        """Capture the current state; `resume` encodes it."""
+        """Start a snapshot of the replica's current state; calls of `resume` do the encoding."""
         self._writing = _Writing(task, self._replica.snapshot_pieces())
         self.is_writing = True
 
@@ -73,7 +74,10 @@ class Snapshots:
             self._writing, self.is_writing = None, False
 
     def resume(self, machine: ReplicatedStateMachine) -> None:
-        """Encode one more chunk if it is due, and finish the task after the last chunk."""
+        """Encode the snapshot's next chunk if it is due.
+
+        After the last chunk, pass the complete snapshot to `machine`.
+        """
         writing = self._writing
         if writing is None or not writing.is_due(machine.now):
             return

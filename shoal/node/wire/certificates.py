@@ -31,10 +31,12 @@ from shoal.node.wire.tls import TlsStream
 if TYPE_CHECKING:
     from shoal.node.cluster.server_tag import ServerInfo
 
-#: Domain separation for the key derivation.
+#: The HKDF `info` string, which separates the CA's private key from other keys that are derived
+#: from the cluster key.
 _PURPOSE: Final = b"shoal: authority for connections between nodes"
 
-#: The certificates never expire, like the key from which they are derived.
+#: The validity period of the certificates. They effectively never expire, because the cluster key
+#: from which they are derived does not expire either.
 _FROM: Final = datetime(2000, 1, 1, tzinfo=UTC)
 _UNTIL: Final = datetime(9999, 12, 31, tzinfo=UTC)
 
@@ -77,7 +79,8 @@ class KeyCertificates(Pair):
     """Certificates derived from the gossip encryption keys.
 
     Args:
-        keys: Returns the current keys, the primary first.
+        keys: A function that returns the current gossip encryption keys, with the primary key
+            first.
     """
 
     def __init__(self, keys: Callable[[], Sequence[bytes]]) -> None:
@@ -136,13 +139,13 @@ class FileCertificates(Pair):
 
 
 class GivenContext(Pair):
-    """An SSL context supplied by the application, used for both directions."""
+    """An application's own SSL context, used for both inbound and outbound connections."""
 
     def __init__(self, context: ssl.SSLContext) -> None:
         self._context = context
 
     def contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-        """Return the same context for both directions."""
+        """Return the application's context as both the inbound and the outbound context."""
         return self._context, self._context
 
 
@@ -200,7 +203,7 @@ def mutual_contexts() -> tuple[ssl.SSLContext, ssl.SSLContext]:
 
 
 def certify(context: ssl.SSLContext, key: bytes) -> None:
-    """Load a new certificate, signed by the CA of a cluster key, into a context."""
+    """Load a new certificate into `context`, signed by the CA derived from the cluster key."""
     signed, private = _signed_by(key)
     password = os.urandom(32).hex().encode()
     with tempfile.TemporaryDirectory() as folder:  # `ssl` loads keys only from files

@@ -13,8 +13,8 @@ from typing import Final, cast
 from shoal.node.wire.framing import FrameParser, WireError
 from shoal.node.wire.tls import TlsStream
 
-#: Maximum bytes buffered for one socket. Beyond this, Raft messages are dropped, which Raft
-#: tolerates, and clients must retry.
+#: Maximum number of unsent bytes that are buffered for one socket. Above this limit, Raft messages
+#: are dropped, which Raft tolerates, and client requests get a `Retry` response.
 BACKLOG_MAX: Final = 32 << 20
 
 #: The number of connections that may wait to be accepted.
@@ -27,7 +27,7 @@ EARLY_MAX: Final = 64
 HANDSHAKE_TIMEOUT: Final = 5.0
 
 #: The connect timeout in seconds. The kernel retransmits a lost SYN after 1 s and then backs off,
-#: so a new attempt succeeds sooner once the network recovers.
+#: so after a network outage a new connection attempt succeeds sooner than a pending attempt would.
 CONNECT_TIMEOUT: Final = 2.0
 
 #: Seconds after which a connection is closed if the peer does not acknowledge sent data. By default
@@ -39,7 +39,7 @@ RECONNECT: Final = 0.2
 
 
 class FramedConnection(asyncio.Protocol):
-    """One connection; subclasses define what a frame means.
+    """A TCP connection that carries length-prefixed frames, which subclasses interpret.
 
     To apply backpressure, the connection stops reading from a peer while that peer is not reading
     the data sent to it.
@@ -96,7 +96,10 @@ class FramedConnection(asyncio.Protocol):
             own.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(SILENCE_MAX * 1000))
 
     def begin(self) -> None:
-        """Start an outbound connection; `ready` is called once it can carry frames."""
+        """Start the TLS handshake of an outbound connection, if the connection is encrypted.
+
+        `ready` is called after the handshake, or immediately for a plaintext connection.
+        """
         if self.session is None:
             self.ready()
         elif self.transport is not None:

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import evolve
 
-#: Maximum size of a frame in bytes. Frames are far smaller by default; see `ENTRY_BYTES_MAX`.
+#: Maximum size of a frame in bytes. With the default Raft configuration, frames stay far below this
+#: size, because `ENTRY_BYTES_MAX` limits log entries.
 FRAME_BYTES_MAX: Final = 64 << 20
 
 _LENGTH: Final = 4
@@ -19,7 +20,8 @@ _LENGTH: Final = 4
 class WireError(Exception):
     """Malformed data was received, so the connection must be closed.
 
-    The message never quotes the data, because any host can send it.
+    The error message never quotes the received data, because the data may come from an untrusted
+    host.
     """
 
 
@@ -96,7 +98,8 @@ if TYPE_CHECKING:
 #: frames of older servers, which may be in the same cluster.
 ENTRY_BYTES_MAX: Final = (4 << 20) - (1 << 16)
 
-#: Maximum bytes that an entry adds to the client's command, for the timestamp and the session.
+#: Maximum size in bytes of the header that precedes a client's command in a log entry. The header
+#: contains the timestamp and the Raft client session's fields.
 ENTRY_HEAD_MAX: Final = 64
 
 #: Bytes reserved in a frame for the fields of the message around an entry or a snapshot chunk.

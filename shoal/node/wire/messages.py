@@ -39,7 +39,7 @@ class RequestKind(IntEnum):
     """The kinds of requests."""
 
     WRITE = 0
-    """A session request, encoded by `raft.sessions`, which the leader executes once."""
+    """A write, encoded by `raft.sessions`, which the leader replicates and applies only once."""
     EXECUTE = WRITE  # the name in version 0.1
     READ = 1
     """A linearizable read, which any server can serve."""
@@ -61,9 +61,9 @@ class Hello(NamedTuple):
     """The first frame of a connection.
 
     Attributes:
-        role: "server" for Raft's messages, "client" for requests.
-        id: The sender's server ID or member name.
-        cluster: The server's cluster; "" for a client.
+        role: "server" if the connection carries Raft messages; "client" if it carries requests.
+        id: The sender's server ID for the role "server", or its member name for the role "client".
+        cluster: The cluster ID if the sender is a server; "" if the sender is a client.
     """
 
     role: str
@@ -115,7 +115,7 @@ def _framed(kind: int, number: int, data: bytes) -> bytes:
 
 
 def decode_request(body: bytes) -> tuple[int, int, bytes]:
-    """Return the kind, the number and the data of a request.
+    """Decode a request frame's body to its `RequestKind` value, request number and payload.
 
     Raises:
         WireError: `body` is not a request.

@@ -34,7 +34,7 @@ class _Answer:
 
 
 class Opened(_Answer):
-    """A session was opened.
+    """The response that confirms the registration of a new Raft client session.
 
     Attributes:
         session: The session ID.
@@ -47,7 +47,7 @@ class Opened(_Answer):
 
 
 class Done(_Answer):
-    """The request was executed exactly once.
+    """The response to a request that was executed; a write was applied exactly once.
 
     Attributes:
         result: The result, as `kvstore.encode_result` encodes it; b"" if it has none.
@@ -66,13 +66,16 @@ class Oversized(_Answer):
 
 
 class Gone(_Answer):
-    """The session has ended or never existed; the command may or may not have been applied."""
+    """The command's Raft client session has ended or never existed.
+
+    This attempt was not applied, but an earlier attempt of the same command may have been.
+    """
 
     __slots__ = ()
 
 
 class Refused(_Answer):
-    """The request is malformed. It had no effect, and a retry would be rejected too.
+    """The request is malformed or not allowed. It had no effect, and a retry would fail too.
 
     Attributes:
         reason: The error message.
@@ -103,7 +106,7 @@ Answer: TypeAlias = Opened | Done | Oversized | Gone | Refused | Retry
 
 
 class Answered(_Answer):
-    """The response to a request is available.
+    """An output of `ReplicatedStore` that delivers the response to a request.
 
     Attributes:
         request: The number that `ReplicatedStore.execute` or `query` returned.

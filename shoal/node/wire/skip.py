@@ -1,9 +1,9 @@
 """The request that advances a running store to a higher revision, for example after an import.
 
 If the request is sent as a write, the store advances its revision. If the request is sent as a
-read, the response only shows whether the server supports the request. The test is needed because an
-older server would ignore the write, and that server's revisions would then differ from those of the
-other servers.
+read, the response only shows whether the server supports the request. A client must make this check
+before the write, because an older server would ignore the write, and that server's revisions would
+then differ from those of the other servers.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from typing import Final
 #: these bytes.
 SKIP: Final = b"\xc1skip"
 
-#: The size of the revision in the request. Seven bytes leave enough unused 64-bit revisions above
-#: any revision that can be requested.
+#: The size in bytes of the revision in the request. Seven bytes limit the requested revision to
+#: less than 2**56, so later writes cannot overflow a 64-bit revision.
 _REVISION_BYTES: Final = 7
 
 

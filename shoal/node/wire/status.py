@@ -1,7 +1,8 @@
 """The status of a cluster, and the request for it.
 
 The request is a stale read with a reserved payload. A version 0.1 server rejects the payload like
-any unknown command. A new request kind would make such a server close the connection.
+any unknown command. A separate `RequestKind` is not used, because a version 0.1 server closes the
+connection when it receives an unknown kind.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ STATUS_REQUEST: Final = b"\xc1shoal status"
 
 @frozen
 class ClusterStatus:
-    """The servers of a cluster, identified by name.
+    """A cluster's leader, voters and learners, by member name, and whether it has a quorum.
 
     Attributes:
         leader: The Raft leader; None if none is known.

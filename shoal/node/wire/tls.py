@@ -1,7 +1,8 @@
 """TLS for the bytes of one connection, without I/O.
 
-asyncio's TLS transport copies each byte between several buffers and runs a callback per write. This
-module encrypts all frames of one event-loop iteration together.
+This module is used instead of asyncio's TLS transport, which copies each byte between several
+buffers and runs a callback per write. With this module, all frames of one event-loop iteration are
+encrypted together.
 """
 
 from __future__ import annotations
@@ -12,8 +13,8 @@ from typing import Final
 #: The first byte of a TLS connection. A plaintext handshake frame begins with 0.
 HELLO: Final = 0x16
 
-#: Maximum size of a TLS record. Larger reads are slower, because each allocates a buffer of the
-#: requested size.
+#: Maximum size of a TLS record in bytes, which is also the size of each read from the TLS object.
+#: Larger reads are slower, because each read allocates a buffer of the requested size.
 _RECORD_BYTES: Final = 1 << 14
 
 

@@ -21,17 +21,18 @@ from shoal.node.wire.framing import WireError
 #: Maximum time that a request may wait, in seconds.
 WAIT_MAX: Final = 86400.0
 
-#: The timeout value that marks a wait for a lock. An older server reads the value as one day and
-#: notifies every waiter at each change, which is also correct.
+#: The special timeout value, in the encoded `WAIT` request, that marks a wait for a lock. An older
+#: server treats the value as a timeout of one day, and notifies every waiter at each change. That
+#: behaviour is slower but still correct.
 _FOR_LOCK: Final = 1 << 63
 
 
 @frozen
 class Cursor:
-    """A position in the history, which identifies a client's next change.
+    """A position in the store's change history: the next change that a watch must deliver.
 
     Attributes:
-        revision: The revision of that change.
+        revision: The revision of the next change to deliver.
         seen: The number of changes in that revision that the client has already received.
     """
 
