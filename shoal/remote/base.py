@@ -28,8 +28,10 @@ class RemoteStore(Store):
     """A store that a `Client` opens and closes.
 
     Attributes:
-        engine: The background thread that runs the recipes; None unless the client is running.
-        runs_inline: Whether `read` and `write` support `shoal.remote.inline`.
+        engine: The background thread that runs requests, locks and other recipes; None while the
+            client is not running.
+        runs_inline: Whether `read` and `write` can run on the thread of a blocking caller, instead
+            of the background thread; see `shoal.remote.inline`.
         stopped: The error message for calls while the client is not running; "" while the client is
             running.
     """

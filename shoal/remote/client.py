@@ -25,7 +25,7 @@ _T = TypeVar("_T")
 #: The default request timeout in seconds.
 REQUEST_TIMEOUT = 30.0
 
-#: The attributes of `Node` that need a membership in the cluster's gossip pool.
+#: The attributes of `Node` that `Client` lacks, because a client does not join the gossip pool.
 _NODE_ONLY = frozenset(
     {"address", "join", "leave", "members", "known", "wait_for", "set_tags", "ring", "nearest"}
     | {"distance", "events", "fire", "query", "respond", "status", "metrics", "replica"}
@@ -33,7 +33,10 @@ _NODE_ONLY = frozenset(
 
 
 def missing_attribute(client: object, name: str) -> AttributeError:
-    """Return the error for an attribute that a client lacks; it points to `Node` if that helps."""
+    """Return the `AttributeError` for the missing attribute `name` of a client.
+
+    If only `Node` has that attribute, the message recommends `shoal.Node`.
+    """
     text = f"{type(client).__name__!r} object has no attribute {name!r}"
     if name in _NODE_ONLY:
         text += ": a client does not join the cluster, so use shoal.Node instead of shoal.connect"
@@ -100,7 +103,8 @@ class Client(CoordinationAPI, PublicObject):
     async def stop(self) -> None:
         """Close the client.
 
-        Locks that the client holds are lost, and the store releases each lock after its `ttl`.
+        Locks that the client holds are lost, and the store releases each of those locks when the
+        lock's `ttl` expires.
         """
         store = self._backend
         engine = store.engine
