@@ -1,8 +1,9 @@
 """The outputs of a `Memberlist`: effects for the driver, events for the application.
 
-Effects have imperative names, and the protocol tolerates an effect that fails. Events have
-past-tense names, and include the evidence for what they report. Effects and events share one queue,
-in the order in which they occurred.
+An effect is an I/O request for the driver, the code that owns the sockets. Effects have imperative
+names, and the protocol tolerates an effect that fails. Events have past-tense names, and events
+about suspected or failed members include the reason (`Evidence`). Effects and events share one
+queue, in the order in which they occurred.
 """
 
 from __future__ import annotations
@@ -19,11 +20,13 @@ from memberlist.node import Address, Node
 
 @define
 class SendDatagram:
-    """Send one UDP packet. Treat this output as immutable; it is unfrozen only for speed.
+    """A request to the driver to send one UDP packet.
+
+    Do not modify this object. The class is mutable only because frozen classes are slower.
 
     Attributes:
         to: The receiver's address.
-        data: At most `Config.datagram_size` bytes.
+        data: The packet's contents, at most `Config.datagram_size` bytes.
     """
 
     to: Address
@@ -32,11 +35,15 @@ class SendDatagram:
 
 @frozen
 class OpenStream:
-    """Open a TCP connection to `to`; then call `stream_opened`, or `stream_closed` on failure.
+    """A request to the driver to open a TCP connection (a stream) to the address `to`.
+
+    The driver must call `Memberlist.stream_opened` if it connects, and `Memberlist.stream_closed`
+    if it cannot connect.
 
     Attributes:
         stream: The stream's number, which the state machine chooses; always even.
-        to: The receiver; for a seed the host may be a name that the driver resolves.
+        to: The peer's address. For an address that was passed to `Memberlist.join`, the host may be
+            a host name, which the driver must resolve.
         timeout: Seconds after which the state machine abandons the stream.
     """
 
@@ -62,10 +69,13 @@ class CloseStream:
 
 
 class SendMessage(SendDatagram):
-    """Deliver `data` to the member called `name`, whose driver passes it to `receive_message`.
+    """A request to the driver to deliver `data` to the member called `name`.
 
-    This is the only effect of a member that has no address. Like a datagram, a message may be lost,
-    duplicated, delayed or reordered, but must not be changed, split or concatenated.
+    The receiver's driver must pass `data` to `Memberlist.receive_message`.
+
+    A member that is addressed by name, and not by IP address, makes no other kind of I/O request.
+    Like a datagram, a message may be lost, duplicated, delayed or reordered, but must not be
+    changed, split or concatenated.
 
     Attributes:
         data: The message, which includes the sender's name; at most `Config.message_size` bytes.
@@ -76,7 +86,7 @@ class SendMessage(SendDatagram):
 
     @property
     def name(self) -> str:
-        """The receiver's name; `to` is its address, `(name, 0)`."""
+        """The name of the receiving member. The attribute `to` is the pair `(name, 0)`."""
         return self.to[0]
 
 
@@ -88,11 +98,12 @@ class ProbeRecord:
     """The steps and results of one probe.
 
     Attributes:
-        node: The member that was probed.
+        node: The name of the member that was probed.
         sent_at: When the direct ping was sent, in seconds on the caller's clock.
         ended_at: When the probe failed or was acknowledged.
         helpers: Names of the members that were sent an indirect ping request.
-        nacks: The number of helpers that sent a nack.
+        nacks: The number of `helpers` that sent a nack, which reports that the probed member did
+            not respond to the helper's ping.
         nacks_expected: The number of helpers whose protocol version supports nacks.
         stream: The state of the fallback ping over TCP: `off` (not sent), `pending`, `failed` or
             `answered`.
@@ -114,14 +125,17 @@ class Evidence:
     """Why a member is suspected or was declared dead.
 
     Attributes:
-        suspected_by: The name of the first member to raise the suspicion. It is this member's name
-            if a local probe started the suspicion.
-        confirmed_by: The members that confirmed the suspicion independently, in order.
+        suspected_by: The name of the first member to raise the suspicion. The value is the local
+            member's name if a local probe started the suspicion.
+        confirmed_by: The names of the members that confirmed the suspicion independently, in the
+            order in which the confirmations arrived.
         since: When the suspicion began locally, in seconds on the caller's clock.
         timeout: The time allowed for a refutation, in seconds from `since`. Later confirmations may
             shorten the timeout.
-        probe: The failed local probe, if that probe started the suspicion.
-        health: The local health score at the time of this event.
+        probe: The failed local probe that started the suspicion, or None if a peer's message
+            started the suspicion.
+        health: The local health score when the event was emitted; 0 is healthy, and higher is less
+            healthy.
     """
 
     suspected_by: str
@@ -133,11 +147,11 @@ class Evidence:
 
 
 class BroadcastOutcome(Enum):
-    """How a user broadcast ended.
+    """Why a broadcast of application data was removed from the gossip queue.
 
-    `SENT` means that the broadcast reached the retransmit limit. `SUPERSEDED` means that a newer
-    broadcast with the same key replaced it. `DROPPED` means that the broadcast was cancelled, or
-    was still queued when this member left.
+    `SENT` means that the broadcast was sent the maximum number of times (the retransmit limit).
+    `SUPERSEDED` means that a newer broadcast with the same key replaced it. `DROPPED` means that
+    the broadcast was cancelled, or was still queued when the local member left the cluster.
     """
 
     SENT = "sent"
@@ -147,10 +161,10 @@ class BroadcastOutcome(Enum):
 
 @frozen
 class SeedOutcome:
-    """The outcome of one seed of a join.
+    """The result of contacting one of the addresses (seeds) that were passed to `join`.
 
     Attributes:
-        seed: The address as it was given.
+        seed: The seed's address, as it was passed to `Memberlist.join`.
         joined: Whether a full state exchange with the seed succeeded.
         reason: Empty if `joined`; otherwise the reason for the failure (`unreachable`, `timeout`,
             `refused`, the peer's error message, ...).
@@ -161,7 +175,7 @@ class SeedOutcome:
     reason: str = ""
 
     def __bool__(self) -> bool:
-        """Return whether the exchange succeeded."""
+        """Return whether the state exchange with the seed succeeded."""
         return self.joined
 
 
@@ -170,14 +184,14 @@ class SeedOutcome:
 
 @frozen
 class MemberJoined:
-    """A member became alive after being unknown, being dead, or having left."""
+    """A new member joined the cluster, or a member that was dead or had left is alive again."""
 
     node: Node
 
 
 @frozen
 class MemberUpdated:
-    """A member changed its metadata, its address or its versions."""
+    """A member changed its metadata, its address, or its protocol or application versions."""
 
     node: Node
     previous: Node
@@ -185,9 +199,11 @@ class MemberUpdated:
 
 @frozen
 class MemberSuspected:
-    """A member is suspected; it has `evidence.timeout` seconds to refute.
+    """A member is suspected of having failed.
 
-    The event is repeated for a newer incarnation, if the member refuted and is suspected again.
+    The member is declared dead unless it refutes the suspicion within `evidence.timeout` seconds.
+
+    The event is emitted again if the member is suspected at a higher incarnation number.
     """
 
     node: Node
@@ -207,7 +223,7 @@ class MemberRefuted:
     """A suspected member refuted the suspicion and is alive again.
 
     Attributes:
-        node: The new record.
+        node: The member's record after the refutation.
         suspected_for: The duration of the local suspicion, in seconds.
     """
 
@@ -220,10 +236,11 @@ class MemberFailed:
     """A member was declared dead, by the local suspicion timer or by another member.
 
     Attributes:
-        node: The record, in state dead.
-        declared_by: The name of the member that declared the failure. It is this member's name if
-            the local suspicion timer expired.
-        evidence: The preceding local suspicion, if there was one.
+        node: The failed member's record, whose state is `DEAD`.
+        declared_by: The name of the member that declared the failure. The value is the local
+            member's name if the local suspicion timer expired.
+        evidence: The details of the suspicion that preceded the failure, or None if the local
+            member had no suspicion of the failed member.
     """
 
     node: Node
@@ -240,10 +257,11 @@ class MemberLeft:
 
 @frozen
 class MemberForgotten:
-    """A member was removed from the table after it had died or left.
+    """A member that had died or left was removed from the local member table.
 
-    The removal happens after `gossip_to_the_dead_time`, or when `forget` is called. When this
-    member itself leaves, it removes all dead and departed members without emitting this event.
+    The member is removed when it has been dead or departed for `Config.gossip_to_the_dead_time`, or
+    when `Memberlist.forget` is called. When the local member leaves the cluster, it removes all
+    dead and departed members without emitting this event.
     """
 
     node: Node
@@ -254,10 +272,10 @@ class NodeRefused:
     """A new member, or a change to a known member, was rejected.
 
     Attributes:
-        node: The record that was announced.
+        node: The rejected member record, as the peer sent it.
         reason: A stable identifier, also the key in `Memberlist.stats.rejected`: `bad-versions`,
             `meta-too-large`, `bad-address`, `address-not-allowed`, `table-full`, `name-too-large`
-            or `not-accepted` (by `accept`).
+            or `not-accepted` (the application's `accept` callback rejected the record).
     """
 
     node: Node
@@ -266,11 +284,13 @@ class NodeRefused:
 
 @frozen
 class NameConflict:
-    """A known name was also announced from another address; that claim was not accepted.
+    """A peer announced a known member's name with a different address.
+
+    The local member table keeps the existing address.
 
     Attributes:
         existing: The record in the local table.
-        other: The record that was announced.
+        other: The rejected record, which has the same name and a different address.
     """
 
     existing: Node
@@ -279,12 +299,16 @@ class NameConflict:
 
 @frozen
 class AccusationRefuted:
-    """This member refuted a claim that it is suspect or dead, or a claim with wrong data.
+    """The local member refuted a gossip message about itself by increasing its incarnation.
+
+    The message claimed that the local member is suspect or dead, or contained a wrong record of the
+    local member.
 
     Attributes:
         accuser: The name of the member that sent the claim, or the sender's address if the message
             contained no name.
-        claim: `suspect`, `dead`, or `alive` for a record of this member with wrong data.
+        claim: The type of the refuted message: `suspect`, `dead` or `alive`. An alive message is
+            refuted if it contains wrong data about the local member.
         incarnation: This member's new incarnation.
     """
 
@@ -301,9 +325,12 @@ class HealthChanged:
     """The local health score (Lifeguard's local health multiplier) changed.
 
     Attributes:
-        score: The new score; 0 is healthy.
+        score: The new score; 0 is healthy, and higher is less healthy.
         previous: The previous score.
-        cause: `probe-answered`, `probe-failed`, `nack-missed`, `refuted` or `late`.
+        cause: Why the score changed. `probe-answered` decreases the score. The causes that increase
+            the score are `probe-failed`, `nack-missed` (an indirect ping request got no nack),
+            `refuted` (the local member refuted a claim about itself) and `late` (a probe's timeout
+            was handled late).
     """
 
     score: int
@@ -313,7 +340,7 @@ class HealthChanged:
 
 @frozen
 class ProbeFailed:
-    """A probe got no response: neither directly, nor indirectly, nor on a stream."""
+    """A probed member acknowledged no ping: not the direct, the indirect or the TCP ping."""
 
     probe: ProbeRecord
 
@@ -322,8 +349,8 @@ class ProbeFailed:
 class DatagramsBlocked:
     """A member acknowledged a probe only over TCP: UDP is blocked in one or both directions.
 
-    The event is emitted for each such probe. Without the stream the member would have been
-    suspected.
+    The event is emitted for every probe in which only the TCP ping succeeds. Without the TCP ping,
+    the probed member would have been suspected.
     """
 
     probe: ProbeRecord
@@ -331,7 +358,7 @@ class DatagramsBlocked:
 
 @frozen
 class AddressUnreachable:
-    """Other members consider this member dead, and no packet reaches its advertised address.
+    """Peers consider the local member suspect or dead, and nothing reaches its advertised address.
 
     This event follows `AccusationRefuted` if no packet and no inbound stream has arrived since the
     previous refutation. In that case, the suspect or dead claim can only have arrived on a stream
@@ -340,7 +367,7 @@ class AddressUnreachable:
 
     Attributes:
         address: This member's advertised address.
-        accuser: The member that reported the claim.
+        accuser: The name of the member that claimed that the local member is suspect or dead.
     """
 
     address: Address
@@ -349,10 +376,10 @@ class AddressUnreachable:
 
 @frozen
 class JoinFinished:
-    """A join has tried all of its seeds.
+    """A call of `Memberlist.join` has finished trying all of its seed addresses.
 
     Attributes:
-        join: The number that `join` returned.
+        join: The ID that `Memberlist.join` returned.
         contacted: The number of seeds with which states were exchanged.
         seeds: One outcome for each seed, in the order given.
     """
@@ -364,7 +391,9 @@ class JoinFinished:
 
 @frozen
 class MemberlistLeft:
-    """The leave was gossiped or timed out; the state machine is stopped until `rejoin`.
+    """The local member has finished leaving the cluster.
+
+    The state machine is stopped until `Memberlist.rejoin` is called.
 
     Attributes:
         told: True if the leave message reached the retransmit limit, or no live peer remained to
@@ -383,9 +412,11 @@ class MessageReceived:
 
     Attributes:
         source: The source address. For a broadcast, this is the member that forwarded the
-            broadcast. For a stream, the port is ephemeral.
+            broadcast. If the data arrived on a TCP stream, the port is the connection's ephemeral
+            port, and not the port on which the sender listens.
         payload: The application's data.
-        reliable: Whether the data arrived on a stream.
+        reliable: True if the data arrived on a stream (TCP), and False if it arrived in a packet
+            (UDP).
     """
 
     source: Address
@@ -398,7 +429,8 @@ class MessageDelivered:
     """A reliable message was written to the receiver's stream, and no error was returned.
 
     The protocol has no acknowledgement. The receiver closes the stream after reading the message,
-    and the sender cannot distinguish that from a connection that breaks at the same moment.
+    and the sender cannot distinguish this normal close from a broken connection. The event
+    therefore does not guarantee that the receiver read the message.
     """
 
     message: int
@@ -410,10 +442,11 @@ class MessageFailed:
     """A reliable message could not be delivered.
 
     Attributes:
-        message: The number that `message` returned.
-        to: The member's name.
-        reason: `unreachable`, `timeout`, `left` (this member left), the peer's error message, or
-            the reason why the peer's response could not be decoded.
+        message: The ID that `Memberlist.message` returned.
+        to: The name of the intended receiver.
+        reason: `unreachable`, `timeout`, `left` (the local member left the cluster), `refused` (the
+            peer responded with an error), or the `DecodeError.reason` if the peer's response could
+            not be decoded.
     """
 
     message: int
@@ -423,10 +456,10 @@ class MessageFailed:
 
 @frozen
 class BroadcastFinished:
-    """A user broadcast was removed from the queue.
+    """A broadcast of application data was removed from the gossip queue.
 
     Attributes:
-        broadcast: The number that `broadcast` returned.
+        broadcast: The ID that `Memberlist.broadcast` returned.
         outcome: How the broadcast ended.
         transmits: The number of times that the broadcast was sent.
     """
@@ -453,12 +486,14 @@ class UserStateReceived:
 
 @define
 class PingCompleted:
-    """A direct ping was acknowledged. Treat this event as immutable; it is unfrozen for speed.
+    """A member acknowledged a direct ping.
+
+    Do not modify this object. The class is mutable only because frozen classes are slower.
 
     Attributes:
-        ping: The number that `ping` returned, or None for a probe of the failure detector.
-        node: The member's name.
-        rtt: Seconds from sending to the response.
+        ping: The ID that `Memberlist.ping` returned, or None if the failure detector sent the ping.
+        node: The name of the member that acknowledged the ping.
+        rtt: The round-trip time in seconds.
         payload: The bytes that the member attached to its ack.
     """
 
@@ -472,7 +507,8 @@ class PingCompleted:
 class PingFailed:
     """A ping sent by `Memberlist.ping` was not acknowledged within `Config.probe_timeout`.
 
-    The event is also emitted for each ping that is still pending when this member has left.
+    The event is also emitted for each ping that is still pending when the local member finishes
+    leaving the cluster.
     """
 
     ping: int
@@ -501,8 +537,8 @@ class PacketRejected:
 class StreamRejected:
     """An outbound push/pull or an inbound stream ended before its exchange was complete.
 
-    Outbound reliable messages and stream pings do not emit this event. Their failures are reported
-    by `MessageFailed` and in the `ProbeRecord`.
+    The failure of an outbound reliable message is reported by `MessageFailed` instead, and the
+    failure of an outbound TCP ping is reported in `ProbeRecord.stream`.
 
     Attributes:
         stream: The stream's number.
@@ -525,8 +561,8 @@ class MergeRefused:
 
     Attributes:
         source: The peer's address.
-        reason: A description of the incompatible version ranges, or `not-accepted` if
-            `accept_merge` rejected a join.
+        reason: A description of the incompatible version ranges, or `not-accepted` if the
+            application's `accept_merge` callback rejected a join.
     """
 
     source: Address

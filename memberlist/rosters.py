@@ -1,7 +1,8 @@
-"""Member records and names that many tables in one process share, to save memory.
+"""Member records and names that the member tables in one process share, to save memory.
 
-This module decides which records are shared, and stores a table's order of names in two bytes per
-name. It is independent of states, probes and time. Sharing never changes a table's behaviour.
+This module decides which records are shared. The module also stores a table's ordered list of
+member names as two-byte or four-byte indexes into a shared list. The module does not depend on
+probes or time. Sharing never changes a table's behaviour.
 """
 
 from __future__ import annotations
@@ -16,13 +17,14 @@ from weakref import WeakValueDictionary
 from memberlist.arguments import check_known
 from memberlist.node import ALIVE, Node
 
-#: A table's records that differ from its directory; None marks a forgotten member. `records[name]`
-#: falls back to the directory, and returns None for an unknown member.
+#: The records of a member table that differ from the table's shared `Directory`. None marks a
+#: member that is in the directory but not in the table. `records[name]` falls back to the
+#: directory, and returns None for an unknown member.
 Records: TypeAlias = dict[str, Node | None]
 
 
 class Directory:
-    """Member records that many tables have in common. Treat a directory as immutable.
+    """Member records that many member tables share. Do not modify a directory.
 
     Attributes:
         by_name: The members by name.
@@ -45,7 +47,10 @@ class Directory:
 
 
 def _array(limit: int, numbers: Iterable[int]) -> array[int]:
-    """Return an array of numbers below `limit`, with two or four bytes for each."""
+    """Return `numbers`, which must be below `limit`, as an array of unsigned integers.
+
+    Each item has two bytes if `limit` is at most 65536, and four bytes otherwise.
+    """
     return array("H" if limit <= 1 << 16 else "I", numbers)
 
 
@@ -63,7 +68,8 @@ def _records_over(directory: dict[str, Node]) -> type[Records]:
     return DifferingRecords
 
 
-#: Weak references to the most recently created directories, and a counter for their slots.
+#: Weak references to the last `_NEWEST_MAX` directories that were created. `_count` selects the
+#: reference that the next directory replaces.
 _newest: Final[WeakValueDictionary[int, Directory]] = WeakValueDictionary()
 _count: Final = count()
 _NEWEST_MAX: Final = 8
@@ -72,7 +78,8 @@ _NEWEST_MAX: Final = 8
 def common_directory(members: dict[str, Node]) -> tuple[Directory, Records]:
     """Return a directory sorted by name, and the records in `members` that differ from it.
 
-    If another table has nearly the same members, its directory is reused.
+    A recently created directory is reused if at most one record in 16 differs from `members`. In
+    the returned records, None marks a name that is in the directory but not in `members`.
     """
     # Do not iterate over the values, because another thread may add a value concurrently.
     for place in range(_NEWEST_MAX):
@@ -90,24 +97,26 @@ def common_directory(members: dict[str, Node]) -> tuple[Directory, Records]:
 
 
 class Roster(tuple[Node, ...]):  # noqa: SLOT001 - a tuple can have none beside its items
-    """The members that are alive at startup, validated once and shared by any number of tables.
+    """An initial list of alive members, validated once and shared by many member tables.
 
     A table keeps only the records that differ from its roster, so that ten thousand members in one
     process share the memory of one table. Treat a roster as immutable.
 
     Attributes:
         directory: The members by name.
-        kinds: The number of members for each key `(versions, is_alive)`.
+        kinds: The number of members that have each `Node.versions` value. The keys are pairs
+            `(versions, is_alive)`, and `is_alive` is always True in a roster.
     """
 
     directory: Directory
     kinds: Counter[tuple[bytes, bool]]
 
     def __new__(cls, known: Iterable[Node] = ()) -> Self:
-        """Create a roster from the given members that are alive.
+        """Create a roster of the alive members in `known`; members in other states are skipped.
 
         Raises:
-            ValueError, TypeError: A member has a field that no peer could have sent.
+            ValueError, TypeError: A member has a field that is not valid in the wire format, or
+                only some of the members have IP addresses.
         """
         checked = map(check_known, known)
         roster = super().__new__(cls, [node for node in checked if node.state is ALIVE])
@@ -162,7 +171,7 @@ class SharedNames:
     __slots__ = ("_directory", "_numbers", "_others")
 
     def __init__(self, directory: Directory, names: list[str] | None = None) -> None:
-        """Initialise with the given names in order; by default with all names of the directory."""
+        """Create the list from `names`, or from all names in `directory` if `names` is None."""
         self._directory = directory
         self._others: list[str] = []
         # Each name's index in the directory; higher indexes refer to `_others`.
@@ -211,5 +220,9 @@ class SharedNames:
 
     @property
     def is_worn(self) -> bool:
-        """Whether so many names are missing from the directory that sharing saves no memory."""
+        """Whether the list has stored too many names that are not in the shared directory.
+
+        The limit is 64 plus a quarter of the list's length. Above the limit, sharing the directory
+        is considered to save no memory.
+        """
         return len(self._others) > 64 + len(self._numbers) // 4

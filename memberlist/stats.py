@@ -1,6 +1,7 @@
 """Monotonic counters of one state machine, for a metrics exporter.
 
-Source: memberlist's metrics (`memberlist.udp.sent`, `msg.alive`, ...), under readable names.
+Source: memberlist's metrics (`memberlist.udp.sent`, `msg.alive`, ...), renamed to be more
+descriptive.
 """
 
 from __future__ import annotations
@@ -21,16 +22,18 @@ class Stats:
             paused. These probes start no suspicion.
         stream_pings_needed: Probes in which only the TCP ping succeeded, which indicates that UDP
             to or from the probed member is blocked.
-        indirect_pings: Indirect ping requests that this member served.
-        nacks_missed: Expected nacks that did not arrive in time.
+        indirect_pings: Pings that this member sent on behalf of another member.
+        nacks_missed: Nacks that this member expected in response to its indirect ping requests, and
+            that did not arrive in time.
         suspicions: Suspicions that this member started, after its own probe or a peer's message.
         suspicions_expired: Suspicion timers that expired. `suspicions_degraded` counts the timers
             that expired before all expected confirmations had arrived.
         refutations: The number of claims about this member that this member refuted.
         push_pulls: Push/pull exchanges in which this member merged the peer's state.
-        broadcasts_sent: User broadcasts that reached the retransmit limit. `broadcasts_superseded`
-            counts broadcasts replaced by a newer one with the same key, and `broadcasts_dropped`
-            counts broadcasts that were cancelled or were still queued when this member left.
+        broadcasts_sent: Broadcasts of application data that were sent the maximum number of times.
+            `broadcasts_superseded` counts broadcasts replaced by a newer one with the same key, and
+            `broadcasts_dropped` counts broadcasts that were cancelled or were still queued when
+            this member left.
         rejected: The number of rejections for each reason. The counts cover received packets, parts
             of packets, streams and claims about members, as well as broadcasts and user state that
             were too large to send.
@@ -59,5 +62,5 @@ class Stats:
     rejected: dict[str, int] = Factory(dict)
 
     def reject(self, reason: str) -> None:
-        """Count one rejection."""
+        """Increment the counter in `rejected` for `reason`."""
         self.rejected[reason] = self.rejected.get(reason, 0) + 1

@@ -1,7 +1,7 @@
 """Lifeguard's suspicion timeout: long at first, shorter with each independent confirmation.
 
-This module owns the formulas and the state of one suspicion. It is independent of timers and of the
-table.
+This module contains the timeout formulas and the state of one suspicion. The module does not depend
+on timers or on the member table.
 
 Source: Lifeguard (2018), LHA-Suspicion; memberlist `suspicion.go`, `util.go`.
 """
@@ -14,12 +14,13 @@ from memberlist.outputs import Evidence, ProbeRecord
 
 
 def suspicion_timeout_min(mult: float, n: int, probe_interval: float) -> float:
-    """Return the minimum time a suspected member has to refute.
+    """Return the minimum time that a suspected member is given to refute the suspicion.
 
     Args:
         mult: The number of probe intervals that each tenfold increase in cluster size adds to the
             timeout (alpha in the Lifeguard paper); > 0.
-        n: The number of known members, including dead members that are not reaped yet; >= 0.
+        n: The number of known members, including dead members that are still in the member table;
+            >= 0.
         probe_interval: The probe interval in seconds; > 0.
 
     Returns:
@@ -42,7 +43,8 @@ def suspicion_timeout(
     arrive, so that the first confirmations have the largest effect.
 
     Args:
-        confirmations: The number of independent suspicions so far, excluding the first; >= 0.
+        confirmations: The number of members that have independently confirmed the suspicion,
+            excluding the member that raised the suspicion; >= 0.
         expected: The number of confirmations at which `minimum` is reached (K in the paper); >= 0.
         minimum: The shortest timeout in seconds; > 0.
         maximum: The longest timeout in seconds; >= `minimum`.
@@ -75,8 +77,8 @@ def suspicion_timeout(
 def confirmations_expected(mult: float, n: int) -> int:
     """Return K, the number of confirmations that reduces a suspicion's timeout to the minimum.
 
-    K is `mult` - 2, or 0 if a cluster of `n` members is too small to produce that many
-    confirmations.
+    K is `int(mult) - 2`, but never negative. K is 0 if the cluster size `n` is less than
+    `int(mult)`, because too few members could confirm the suspicion.
     """
     expected = int(mult) - 2
     return 0 if n - 2 < expected else max(expected, 0)
@@ -86,13 +88,14 @@ class Suspicion:
     """The state of an active suspicion of one member.
 
     Attributes:
-        since: When the suspicion began, in seconds.
+        since: When the suspicion began, in seconds on the caller's clock.
         suspected_by: The member that raised the suspicion first.
         confirmed_by: The members that confirmed the suspicion, in order; never more than
             `expected`.
         expected: The number of confirmations that reduces the timeout to `minimum` (K).
         minimum: The shortest timeout in seconds. `maximum` is the timeout without confirmations.
-        probe: The failed local probe, if that probe started the suspicion.
+        probe: The failed local probe that started the suspicion, or None if a peer's message
+            started the suspicion.
     """
 
     __slots__ = ("confirmed_by", "expected", "maximum", "minimum", "probe", "since", "suspected_by")
@@ -131,7 +134,7 @@ class Suspicion:
         return self.since + self.timeout
 
     def confirm(self, name: str) -> bool:
-        """Count a confirmation by `name`; return whether it shortens the timeout.
+        """Record that the member `name` confirms the suspicion; return whether the timeout shrinks.
 
         Only a confirmation that shortens the timeout is gossiped further. A repeated confirmation
         from the same member has no effect, and neither do confirmations beyond `expected`.
@@ -144,7 +147,7 @@ class Suspicion:
         return True
 
     def condemn(self) -> None:
-        """Shorten the timeout to `minimum`, because another member's timer has already expired."""
+        """Shorten the timeout to `minimum`, because a peer has declared the suspect dead."""
         self.expected = 0
 
     def evidence(self, health: int) -> Evidence:

@@ -1,7 +1,7 @@
 """A heap of all deadlines of a state machine; the earliest is the result of `next_timeout`.
 
-This module handles cancellation and the order of equal deadlines. Equal deadlines fire in the order
-in which they were armed, so that the same inputs give the same outputs.
+Timers can be cancelled. Timers with equal deadlines fire in the order in which they were armed, so
+that the same inputs give the same outputs.
 """
 
 from __future__ import annotations
@@ -10,7 +10,8 @@ from collections.abc import Callable
 from heapq import heapify, heappop, heappush, heapreplace
 from typing import Any, TypeAlias
 
-#: An armed timer: the deadline, a counter, the callback (None once cancelled) and its argument.
+#: A timer: the deadline, a sequence number that orders equal deadlines, the callback (None after
+#: the timer is cancelled or has fired) and the callback's argument.
 Timer: TypeAlias = list[Any]
 
 
@@ -66,13 +67,14 @@ class Timers:
         return moved
 
     def next(self) -> float | None:
-        """Return the earliest deadline, or None."""
+        """Return the earliest deadline, or None if no timer is armed."""
         return self._heap[0][0] if self._heap else None
 
     def fire(self, now: float) -> bool:
         """Fire the timers that are due at `now`, earliest first; return whether there were any.
 
-        A timer that an action arms for `now` or earlier also fires.
+        If a timer's callback arms a new timer for `now` or earlier, the new timer fires in the same
+        call.
         """
         fired = False
         while (heap := self._heap) and heap[0][0] <= now:

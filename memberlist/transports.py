@@ -1,7 +1,8 @@
 """The two transports for a member's packets and streams.
 
-`Sockets` emits the effects for UDP and TCP. `Messages` emits only `SendMessage`, for a transport
-that delivers messages to named peers and may lose, duplicate or reorder them.
+`Sockets` emits I/O requests for a driver that has UDP and TCP sockets. `Messages` emits only
+`SendMessage`, for a transport that delivers messages to named peers and may lose, duplicate or
+reorder them.
 
 Every memberlist stream carries one request and at most one response. `Messages` therefore needs no
 connections. It splits the request into chunks, and retransmits the request until the response
@@ -34,10 +35,12 @@ from memberlist.wire.envelope import (
     encode_header,
 )
 
-#: The delays before a request is retransmitted, as fractions of `Config.stream_timeout`.
+#: The delays before each successive retransmission of a request, as fractions of
+#: `Config.stream_timeout`.
 RETRY_PAUSES: Final = (1 / 16, 1 / 8, 1 / 4, 1 / 4, 1 / 4)
 
-#: The overhead in bytes that is counted for each buffered chunk, in addition to its data.
+#: The number of bytes that each buffered chunk counts towards `Config.streams_buffered_max`, in
+#: addition to the chunk's data.
 CHUNK_COST: Final = 128
 
 #: The source that is reported for a message whose sender cannot be decoded.
@@ -51,14 +54,14 @@ class Streams(Protocol):
         """Accept a stream and return its number."""
 
     def received(self, number: int, data: bytes) -> None:
-        """Process bytes of a stream."""
+        """Process bytes that were received on the stream `number`."""
 
     def closed(self, number: int) -> None:
-        """Process the end of a stream."""
+        """Handle the closing of the stream `number` by the peer."""
 
 
 class Sockets:
-    """Emits the effects for a driver that has UDP and TCP."""
+    """A transport that emits I/O requests for a driver that has UDP and TCP sockets."""
 
     def __init__(self, core: Core) -> None:
         self._outputs = core.outputs
@@ -106,7 +109,10 @@ class _Request:
 
 @define(eq=False)
 class _Served:
-    """A request that was processed; `response` is None if the cache had no room for it."""
+    """The record of a processed request, which is kept to respond to retransmissions.
+
+    `response` is None if the response did not fit in the cache.
+    """
 
     expires: float
     attempt: int
@@ -117,7 +123,7 @@ class Messages:
     """Carries packets and streams in messages to named peers.
 
     Args:
-        core: Clock, timers and outputs.
+        core: The member's shared state, which provides the clock, the timers and the output queue.
 
     Raises:
         ValueError: A packet would not fit in `Config.message_size`.
@@ -148,7 +154,11 @@ class Messages:
     # --- sending -----------------------------------------------------------------------------
 
     def datagram(self, to: Address, data: bytes) -> None:
-        """Send a packet to `(name, 0)`; drop and count a packet to any other kind of address."""
+        """Send a packet to the member whose address `to` is `(name, 0)`.
+
+        If the port is not 0 or the name is invalid, the packet is dropped and counted as
+        `bad-address`.
+        """
         name, port = to
         if port or not is_valid_name(name):
             self._core.stats.reject("bad-address")
@@ -161,7 +171,7 @@ class Messages:
         return True
 
     def send(self, stream: int, data: bytes, *, eof: bool) -> None:  # noqa: ARG002
-        """Send `data` as the request if `stream` is outbound, or buffer it as a response."""
+        """Send `data` as a request if `stream` is outbound; otherwise buffer it as the response."""
         request = self._requests.get(stream)
         if request is None:
             self._response.append(data)
@@ -174,7 +184,7 @@ class Messages:
         self._attempt(request)
 
     def close(self, stream: int) -> None:
-        """Stop retransmitting a request."""
+        """Close an outbound stream and stop retransmitting its request; ignore other streams."""
         request = self._requests.pop(stream, None)
         if request is not None:
             del self._awaited[request.to, request.exchange]
@@ -200,7 +210,11 @@ class Messages:
     def receive(
         self, message: bytes, on_packet: Callable[[bytes, Address], None], streams: Streams
     ) -> None:
-        """Dispatch the content of a message; report a malformed message as `PacketRejected`."""
+        """Decode a received message, and pass its content to `on_packet` or `streams`.
+
+        A packet goes to `on_packet`, and a complete request or response goes to `streams`. A
+        malformed message is reported as `PacketRejected`.
+        """
         self._expire()
         source: Address = UNKNOWN_SENDER
         try:
@@ -269,7 +283,7 @@ class Messages:
             streams.closed(request.stream)
 
     def _add(self, parts: _Parts, chunk: Chunk) -> bytes | None:
-        """Store a chunk; return the concatenated data once all chunks have arrived, or None."""
+        """Store a chunk in `parts`; return the whole data if the chunk completes it, else None."""
         if parts.chunks and chunk.count != parts.count:
             raise DecodeError(
                 "bad-field",

@@ -1,10 +1,10 @@
 """Protocol versions: which members are compatible, and which features a peer supports.
 
 A member announces six bytes: the minimum, maximum and current protocol version, followed by the
-same three versions of the application. Protocol version 1 is the base. Version 2 adds encryption
-version 1 and a port in the indirect ping. Version 3 adds stream pings, version 4 adds nacks, and
-version 5 adds checksums. The features that a peer supports depend on its maximum version, not on
-its current version.
+minimum, maximum and current version of the application's protocol. Protocol version 1 is the
+oldest. Version 2 adds encryption version 1 and a port in the indirect ping. Version 3 adds pings
+over TCP, version 4 adds nacks, and version 5 adds checksums. The features that a peer supports
+depend on its maximum version, not on its current version.
 
 Source: memberlist `memberlist.go` (`verifyProtocol`).
 """
@@ -25,11 +25,12 @@ def verify_protocol(alive: Iterable[bytes], everyone: Iterable[bytes]) -> str | 
     """Return why the members on the two sides of a push/pull are incompatible, or None.
 
     The version ranges of the alive members must overlap. The current version of every member,
-    including dead members, must be within the overlap. The rule applies to the protocol version and
-    to the application version.
+    including dead members, must be within the overlap. Both conditions apply separately to the
+    protocol version and to the application version.
 
-    Deviation: memberlist reads missing versions as zeros. One message without versions would then
-    stop all state exchanges in the cluster.
+    Members without versions are ignored, whereas HashiCorp's memberlist reads missing versions as
+    zeros. With HashiCorp's behaviour, one message without versions would stop all state exchanges
+    in the cluster.
 
     Args:
         alive: The distinct `Node.versions` values of the alive members on both sides.

@@ -1,21 +1,24 @@
-"""Encoding and decoding of probes, gossip, errors and the compression envelope.
+"""Encoding and decoding of probe, gossip and error messages, and of compressed messages.
 
 Every encoded message includes its type byte. The encoding matches HashiCorp's: fields in
-alphabetical order, msgpack's raw family, and nil for empty bytes. Decoding is liberal (dialect.py)
-but bounded. This module is independent of packets (packet.py), streams (streams.py) and the meaning
+alphabetical order, msgpack's old "raw" types for strings and bytes, and nil for empty bytes.
+Decoding also accepts other field orders and msgpack types (see dialect.py), but limits the size of
+a message. This module is independent of packets (packet.py), streams (streams.py) and the meaning
 of messages.
 
 The same gossip arrives many times, so a bounded cache maps each message's bytes to its decoded
-object. Members in one process, as in a simulator, therefore share identical immutable records.
+object. Members that run in one process, as in a simulator, therefore share the decoded objects,
+which must not be modified.
 
-Decoding is stricter than in Go. An address must be 4 or 16 bytes, and an indirect ping must have an
-address. A member's name must be 1 to `NAME_SIZE_MAX` bytes, and its state must be one of the four
-states. A member's versions field must be empty or have at least six bytes, and a longer field is
-truncated to six. A shorter field is rejected, because forwarding it would crash memberlist 0.2.2.
+Decoding is stricter than in Go. An IP address must be 4 or 16 bytes, and an indirect ping must
+contain the target's address. A member's name must be 1 to `NAME_SIZE_MAX` bytes, and its state must
+be alive, suspect, dead or left. A member's versions field must be empty or have at least six bytes,
+and a longer field is truncated to six. A field of one to five bytes is rejected, because forwarding
+it would crash memberlist 0.2.2.
 
-Encoding differs from Go's in a few points. Empty payloads and metadata are nil, IPv4 is 4 bytes,
-and lengths are unsigned. A missing versions field is encoded as nil too, because peers ignore a
-member whose versions are all zero.
+Encoding differs from Go's in a few points. Empty payloads and metadata are encoded as nil, an IPv4
+address is always encoded as 4 bytes, and lengths are encoded as unsigned integers. A missing
+versions field is encoded as nil too, because peers ignore a member whose versions are all zero.
 
 Source: memberlist `net.go`.
 """
@@ -73,11 +76,12 @@ SourceFields: TypeAlias = tuple[int, bytes]
 #: The fields of a `Ping`, in the order in which the class defines them.
 PingFields: TypeAlias = tuple[int, str, Address | None, str]
 
-#: Maximum size of a cached ping, because unknown peers may send long names.
+#: Maximum size in bytes of a ping whose fields are cached. The limit is needed because unknown
+#: peers may send long names.
 _PING_KEY_SIZE_MAX: Final = 512
 VERSIONS_SIZE: Final = 6
 
-#: The first bytes of every push/pull entry whose fields are in canonical order.
+#: The first bytes of every push/pull entry whose fields are in the canonical (alphabetical) order.
 NODE_STATE_PREFIX: Final = b"\x87\xa4Addr"
 _COMPRESSED_PREFIX: Final = b"\x82\xa4Algo\x00\xa3Buf"
 _ACK_PREFIX: Final = b"\x02\x82\xa7Payload"
@@ -124,9 +128,10 @@ def decode_gossip(data: bytes) -> Node | Suspect | Dead:
 
 
 def intern(node: Node) -> Node:
-    """Return the cached record that equals `node`, so that equal records share one object.
+    """Return the cached member record that equals `node`, so that equal records are one object.
 
-    Only alive records are cached. A record in any other state is returned unchanged.
+    If the cache has no equal record, `node` is cached and returned. A record whose state is not
+    alive is returned without being cached.
     """
     if node.state != ALIVE:
         return node
@@ -159,7 +164,7 @@ def encode_suspect(incarnation: int, node: str, sender: str) -> bytes:
 
 
 def encode_dead(incarnation: int, node: str, sender: str) -> bytes:
-    """Encode a dead message from `sender` about `node`; `sender == node` encodes a leave."""
+    """Encode a dead message from `sender` about `node`; equal names mean a graceful leave."""
     return _accusation(b"\x05\x83\xa4From", incarnation, node, sender)
 
 
@@ -176,7 +181,8 @@ def node_from_fields(fields: Fields, name_key: bytes, state: NodeState) -> Node:
 
     Args:
         fields: The decoded fields of the alive message or the push/pull entry.
-        name_key: The key of the member's name in `fields`: `Node` or `Name`.
+        name_key: The key of the member's name in `fields`: `Node` in an alive message, and `Name`
+            in a push/pull entry.
         state: The member's state.
 
     Raises:
@@ -210,7 +216,10 @@ def node_from_fields(fields: Fields, name_key: bytes, state: NodeState) -> Node:
 
 @lru_cache(maxsize=256)
 def _shared(versions: bytes) -> bytes:
-    """Intern a versions value, because a cluster has many members but few distinct versions."""
+    """Return a shared `bytes` object that equals `versions`, a member's six version bytes.
+
+    Sharing saves memory, because a cluster has many members but few distinct versions.
+    """
     return versions
 
 
@@ -235,7 +244,11 @@ def _any_member(fields: Fields, name_key: bytes, state: NodeState) -> Node:
 
 
 def _take_address(fields: Fields, key: bytes, name: str) -> Address:
-    """Return a member's address: `(name, 0)` if the IP is present but empty and the port is 0."""
+    """Return the address whose IP is in the field `key` and whose port is in the field `Port`.
+
+    If the IP field is an empty byte string and the port is 0, the member is addressed by name, and
+    the result is `(name, 0)`.
+    """
     port = take_uint(fields, b"Port", U16_MAX)
     if fields.get(key) == b"" and not port:
         return name, 0
@@ -352,11 +365,11 @@ def encode_node_state(node: Node) -> bytes:
 
 
 def decode_node_state(entry: bytes) -> Node:
-    """Return the member that one whole entry of a push/pull describes.
+    """Decode one complete member entry of a push/pull message, and return the member's record.
 
     Raises:
-        DecodeError: `malformed` if the entry is not exactly one map; `bad-state`; or a reason of
-            `node_from_fields`.
+        DecodeError: `malformed` if the entry is not exactly one map; `bad-state` if the member's
+            state is unknown; or any reason that `node_from_fields` raises.
     """
     if not entry.startswith(NODE_STATE_PREFIX):
         return _state_of(decode_fields(entry, exact=True))
@@ -370,6 +383,9 @@ def decode_node_state(entry: bytes) -> Node:
 
 def decode_canonical_node_states(pieces: list[bytes]) -> list[Node | None]:
     """Decode the push/pull entries that are cached or have the canonical layout.
+
+    An entry has the canonical layout if it has an IPv4 address, a port above 255 and six version
+    bytes, and is encoded exactly as `encode_node_state` encodes it.
 
     Args:
         pieces: The entries, each without `NODE_STATE_PREFIX`.
@@ -392,7 +408,7 @@ def decode_canonical_node_states(pieces: list[bytes]) -> list[Node | None]:
 
 
 def decode_other_node_state(rest: bytes) -> Node:
-    """Decode and cache the entry `NODE_STATE_PREFIX + rest`, whatever its layout is.
+    """Decode and cache the push/pull entry `NODE_STATE_PREFIX + rest` with the general decoder.
 
     Raises:
         DecodeError: As `decode_node_state`.
@@ -417,12 +433,16 @@ def _state_of(fields: Fields) -> Node:
 
 
 def encode_ping(sequence: int, node: str, source: Address | None, source_name: str) -> bytes:
-    """Encode a ping, omitting the fields of a missing `source` or `source_name`."""
+    """Encode a ping to the member `node`.
+
+    The sender's address is omitted if `source` is None, and the sender's name is omitted if
+    `source_name` is empty.
+    """
     return encode_ping_from(source_fields(source, source_name), sequence, node)
 
 
 def encode_ping_from(source: SourceFields, sequence: int, node: str) -> bytes:
-    """Encode a ping, given the result of `source_fields` for the prober."""
+    """Encode a ping to the member `node`; `source` is the sender's `source_fields` result."""
     count, fields = source
     number = _PACK_U32(0xCE, sequence) if sequence > U16_MAX else encode_uint(sequence)
     return _ping_head(node, count) + number + fields
@@ -435,7 +455,7 @@ def _ping_head(node: str, sources: int) -> bytes:
 
 @lru_cache(maxsize=MEMO_SIZE)
 def source_fields(source: Address | None, source_name: str) -> SourceFields:
-    """Return the encoded fields that identify the sender of a ping."""
+    """Return the number and the encoding of the ping fields that identify the sender."""
     if source == (source_name, 0):  # The message that carries the ping names the sender.
         source = None
     fields = []
@@ -461,7 +481,8 @@ def read_ping(data: bytes) -> PingFields:
     """Return the fields of a ping as a tuple, which is faster than creating a `Ping`.
 
     One prober's pings to this member differ only in their sequence number. If the fields are in
-    canonical order, the bytes before and after the number are looked up in caches.
+    alphabetical order, the bytes before and after the sequence number are therefore looked up in
+    caches instead of being decoded.
 
     Raises:
         DecodeError: `malformed`, `too-large`, `bad-field` or `bad-address`.
@@ -479,7 +500,8 @@ def read_ping(data: bytes) -> PingFields:
     return _read_ping(data)
 
 
-#: The size and the decoder of an unsigned integer of up to 32 bits, by its first byte.
+#: Maps the first byte of a msgpack unsigned integer of up to 32 bits to the integer's encoded size
+#: in bytes and its decoding function.
 _UINT_FORMS: Final = dict.fromkeys(range(0x80), (1, Struct(">B").unpack_from)) | {
     0xCC: (2, Struct(">xB").unpack_from),
     0xCD: (3, Struct(">xH").unpack_from),
@@ -504,7 +526,7 @@ def _read_ping(data: bytes) -> PingFields:
 
 
 def _source(fields: Fields) -> Address | None:
-    """Return the address for the response, or None if the address or port is missing."""
+    """Return the address to which a ping's ack is sent, or None if the IP or port is missing."""
     packed = take_raw(fields, b"SourceAddr")
     port = take_uint(fields, b"SourcePort", U16_MAX)
     source = (unpack_ip(packed), port) if packed else None
@@ -551,7 +573,7 @@ def decode_indirect_ping(data: bytes) -> IndirectPing:
 
 
 def encode_ack(sequence: int, payload: bytes) -> bytes:
-    """Encode an ack; an empty payload is nil, as in memberlist's relayed acks."""
+    """Encode an ack. An empty payload is encoded as nil, as in acks that Go's memberlist relays."""
     if not payload:
         return _EMPTY_ACK_PREFIX + encode_uint(sequence)
     return _ACK_PREFIX + encode_raw(payload) + b"\xa5SeqNo" + encode_uint(sequence)
@@ -601,7 +623,7 @@ def decode_nack(data: bytes) -> Nack:
 
 
 def encode_user(payload: bytes) -> bytes:
-    """Encode the application's bytes as a message for a packet."""
+    """Encode application data as a user message that is sent in a packet, not on a stream."""
     return b"\x08" + payload
 
 
@@ -627,8 +649,9 @@ def encode_compressed(message: bytes) -> bytes:
 def decode_compressed(data: bytes, limit: int) -> bytes:
     """Return the decompressed message, which has at most `limit` bytes and may be empty.
 
-    An envelope with its fields in canonical order is read in place, and may have any size. Other
-    envelopes are limited to `MESSAGE_SIZE_MAX`.
+    `data` is a type byte followed by a msgpack map with the fields `Algo` and `Buf`. If the map is
+    encoded as `encode_compressed` encodes it, `data` may have any size. Otherwise the map is
+    limited to `MESSAGE_SIZE_MAX` bytes.
 
     Raises:
         DecodeError: `malformed`, `bad-field`, `truncated`, `bad-compression` or `too-large`.
@@ -645,7 +668,7 @@ def decode_compressed(data: bytes, limit: int) -> bytes:
 
 
 def _raw_at(data: bytes, at: int) -> tuple[int, int]:
-    """Return the start and end offsets of the msgpack raw value at offset `at`.
+    """Return the start and end offsets of the contents of the msgpack raw value at offset `at`.
 
     Return (0, 0) if there is no complete raw value at that offset.
     """

@@ -1,12 +1,13 @@
-"""The wire's msgpack dialect: encoding fields, decoding them, and finding the end of a value.
+"""The msgpack dialect of memberlist: encoding and decoding fields, and finding a value's end.
 
-Encoders write the old "raw" family only (no str8, no bin), integers in their shortest form, and
-empty bytes as nil. Decoders are more liberal. They accept raw, str8 and bin values, any field
-order, unknown keys, nil for the zero value, and an array of small integers for bytes. This module
-is independent of messages (codec.py).
+The encoders write strings and bytes only as msgpack's old "raw" types (no str8, no bin), and
+integers in their shortest form. Callers write `NIL` for an empty payload or empty metadata. The
+decoders accept raw, str8 and bin values, any field order, unknown keys, nil for the zero value, and
+an array of small integers for bytes. This module is independent of messages (codec.py).
 
 Unlike go-msgpack, decoders reject forms that no peer writes: an array for a struct, a map for
-bytes, an integer for a bool, and unknown fields that msgpack's timestamp extension can't represent.
+bytes, an integer for a bool, and an unknown field that uses the timestamp extension type but is not
+a valid timestamp.
 
 Source: hashicorp/go-msgpack, with the options that memberlist gives it.
 """
@@ -24,18 +25,20 @@ from memberlist.wire.claims import check_claims
 
 Fields: TypeAlias = Mapping[bytes, object]
 
-#: Largest map that is decoded in one piece, in bytes. Decoded objects take up to a hundred times
-#: their encoded size (an empty map is one byte on the wire), so this bounds the memory that hostile
-#: input can allocate.
+#: Maximum size in bytes of the data that `decode_fields` decodes. Decoded objects take up to a
+#: hundred times their encoded size (an empty map is one byte on the wire), so this bounds the
+#: memory that hostile input can allocate.
 MESSAGE_SIZE_MAX = 131072
-#: Values up to this size are not checked by `check_claims`. At each nesting level, msgpack
-#: allocates room for at most as many elements as the value has bytes. For a value of this size, the
-#: total is 100 kB, and allocating that is cheaper than the check.
+#: For a value of up to this many bytes, the declared array lengths are not checked by
+#: `check_claims`. At each nesting level, msgpack allocates room for at most as many elements as the
+#: value has bytes. For a value of this size, msgpack allocates at most about 100 kB, which is
+#: faster than the check.
 _UNCHECKED_SIZE_MAX = 192
 
 U16_MAX = 2**16 - 1
 U32_MAX = 2**32 - 1
-#: Lengths and counts are Go's `int`, so they are signed on the wire.
+#: The maximum length or count. Go's memberlist decodes lengths and counts as signed 64-bit
+#: integers.
 INT_MAX = 2**63 - 1
 
 NIL = b"\xc0"
@@ -80,7 +83,7 @@ def encode_uint(value: int) -> bytes:
 
 
 def encode_text(value: str) -> bytes:
-    """Encode a string as a UTF-8 raw value, restoring invalid bytes with `surrogateescape`."""
+    """Encode a string as a msgpack raw value in UTF-8, with the `surrogateescape` error handler."""
     return encode_raw(value.encode("utf-8", "surrogateescape"))
 
 
@@ -178,7 +181,12 @@ _Head: TypeAlias = tuple[int, int, int]
 
 
 def _head(first: int) -> _Head:
-    """Return the `_Head` tuple for a msgpack value that begins with the byte `first`."""
+    """Describe the msgpack type whose first byte is `first`.
+
+    The result is the size of the length field in bytes (-1 for an invalid type byte), the fixed
+    size of the contents in bytes, and the number of nested values. For an array or a map with a
+    length field, the last number is per element.
+    """
     if first < 0x80 or first >= 0xE0:
         return 0, 0, 0
     if first < 0xA0:
@@ -211,7 +219,8 @@ class Extent:
     time.
 
     Attributes:
-        seen: The number of bytes read so far; 0 initially and after `reset`.
+        seen: The number of bytes of the buffer that have been scanned; 0 initially and after
+            `reset`.
     """
 
     __slots__ = ("_limit", "_missing", "seen")
@@ -230,8 +239,8 @@ class Extent:
         """Return the size of the first value in `buffer`, or 0 if that value is incomplete.
 
         Raises:
-            DecodeError: `malformed`, or `too-large` as soon as a length or a count claims more
-                than the limit.
+            DecodeError: `malformed`, or `too-large` as soon as a declared length or element count
+                shows that the value exceeds the size limit.
         """
         at, missing, limit = self.seen, self._missing, self._limit
         available = len(buffer)

@@ -1,12 +1,12 @@
 """The fast decoder of push/pull entries that have the canonical layout.
 
 An entry is canonical if it has an IPv4 address, a port above 255 and six version bytes, and if it
-is encoded exactly as codec.py encodes it. The sizes of the incarnation, the metadata and the name
-then determine the position of every byte, so one `Struct` call reads the whole entry. A cluster has
-few distinct layouts.
+is encoded exactly as codec.py encodes it. In a canonical entry, the sizes of the incarnation, the
+metadata and the name determine the position of every field (the layout), so one `Struct` call reads
+the whole entry. Layouts are cached, because a cluster has few distinct layouts.
 
-This module rejects nothing: codec.py decodes and validates every other entry. A property test
-checks that both decoders have the same results.
+This module raises no errors. It skips entries that are not canonical, which codec.py decodes and
+validates. A property test checks that both decoders have the same results.
 """
 
 from __future__ import annotations
@@ -20,9 +20,11 @@ from memberlist.node import LEFT, NAME_SIZE_MAX, Node, NodeState, unpack_ipv4
 from memberlist.wire.dialect import NIL, encode_raw
 from memberlist.wire.memo import MEMO_KEY_SIZE_MAX, MEMO_SIZE
 
-#: The function that splits an entry; the expected bytes before the address, the incarnation, the
-#: metadata and the name; the minimum incarnation; the function that builds an alive message; and
-#: the bytes before the name in that message.
+#: A tuple that describes one layout of a push/pull entry. Item 0 is the function that splits an
+#: entry into fields. Item 1 contains the bytes that must precede the address, the incarnation, the
+#: metadata and the name. Item 2 is the smallest incarnation that has this encoded size. Item 3 is
+#: the function that builds the member's alive message, and item 4 is the bytes that precede the
+#: name in the alive message.
 _Layout: TypeAlias = tuple[
     Callable[[bytes], tuple[Any, ...]], tuple[bytes, ...], int, Callable[..., bytes], bytes
 ]
@@ -30,9 +32,10 @@ _Layout: TypeAlias = tuple[
 _LAYOUTS_MAX: Final = 1024
 _ALIVE_PREFIX: Final = b"\x04\x86\xa4Addr\xa4"
 _NAME_KEY: Final = b"\xa4Name"
-#: The offset of the incarnation's first byte.
+#: The offset of the incarnation's first byte in a push/pull entry without `NODE_STATE_PREFIX`.
 _INCARNATION_AT: Final = 17
-#: The form of an incarnation by its first byte. All one-byte incarnations have the form 0.
+#: Maps the first byte of an encoded incarnation to the `form` argument of `_layout`: 0 for a
+#: one-byte integer, and otherwise the byte itself.
 _FORMS: Final = (0,) * 128 + tuple(range(128, 256))
 #: For each multi-byte encoding of an incarnation: its `Struct` code and its minimum value.
 _INCARNATION_FORMS: Final = {
@@ -43,15 +46,17 @@ _INCARNATION_FORMS: Final = {
 #: The fields after the name: the port, the state and the versions, each with its key.
 _TAIL: Final = Struct(">6sH6sB5s6s")
 _TAIL_KEYS: Final = (b"\xa4Port\xcd", b"\xa5State", b"\xa3Vsn\xa6")
-#: The size of the state with its key. An alive message has no state.
+#: The encoded size in bytes of the `State` field, including its key. An alive message does not have
+#: this field.
 _STATE_SIZE: Final = 7
 
 
 def read_canonical_entries(pieces: Iterable[bytes]) -> dict[bytes, Node]:
-    """Decode the canonical entries among `pieces`, and return their records by piece.
+    """Decode the push/pull entries in `pieces` that have the canonical layout.
 
-    Each piece is an entry without `NODE_STATE_PREFIX`. The function also sets `Node.wire`, because
-    the alive message of a new member is gossiped.
+    Each piece is an entry without `NODE_STATE_PREFIX`. The result maps each decoded piece to its
+    member record, and omits all other pieces. Each record's encoded alive message is stored in
+    `Node.wire`, because the alive message of a new member will be gossiped.
     """
     nodes = {}
     for rest in pieces:
@@ -84,7 +89,7 @@ def _layout(size: int, form: int, name_key_at: int) -> _Layout | None:
     Args:
         size: The size of the entry without `NODE_STATE_PREFIX`.
         form: The first byte of the incarnation, or 0 if the incarnation has only one byte.
-        name_key_at: The offset of the name's key.
+        name_key_at: The offset of the msgpack key `Name` in the entry.
     """
     marker = bytes([form]) if form else b""
     if size > MEMO_KEY_SIZE_MAX or (marker and marker not in _INCARNATION_FORMS):
@@ -108,7 +113,7 @@ def _layout(size: int, form: int, name_key_at: int) -> _Layout | None:
 def _raw_of_size(total: int) -> tuple[bytes, int]:
     """Return the header and the content size of a raw value whose encoding has `total` bytes.
 
-    The content size is -1 if the shortest encoding of no value has `total` bytes.
+    The content size is -1 if `encode_raw` never produces exactly `total` bytes.
     """
     for header_size in (1, 3):
         encoded = encode_raw(bytes(max(total - header_size, 0)))
@@ -119,7 +124,11 @@ def _raw_of_size(total: int) -> tuple[bytes, int]:
 
 @lru_cache(maxsize=MEMO_SIZE)
 def _read_tail(tail: bytes) -> tuple[int, NodeState, bytes, bytes] | None:
-    """Return an entry's port, state and versions, and the end of the member's alive message."""
+    """Decode the fields that follow the name in a push/pull entry.
+
+    Return the port, the state, the versions, and the bytes that follow the name in the member's
+    alive message. Return None if the fields do not have the canonical encoding.
+    """
     port_key, port, state_key, state, versions_key, versions = _TAIL.unpack(tail)
     if (port_key, state_key, versions_key) != _TAIL_KEYS or port < 256 or state > LEFT:
         return None

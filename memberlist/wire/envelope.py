@@ -1,4 +1,4 @@
-"""The messages of members that are addressed by name.
+"""The message format for members that are addressed by name instead of by IP address.
 
 A message contains a kind byte, the size of the sender's name (two bytes), that name in UTF-8, and a
 body. The body of a `PACKET` is a memberlist packet. The body of a `REQUEST` or a `RESPONSE` is a
@@ -35,10 +35,10 @@ class Chunk:
     """One part of a request or a response.
 
     Attributes:
-        exchange: The 64-bit ID that the requester chose.
-        attempt: How many times the request had been sent before.
+        exchange: The 64-bit ID that the requester chose to match the response to the request.
+        attempt: The number of earlier transmissions of the request; 0 for the first transmission.
         index: The position of this chunk, from 0.
-        count: The number of chunks.
+        count: The total number of chunks in the request or response.
         data: The bytes of this chunk.
     """
 

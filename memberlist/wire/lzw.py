@@ -2,7 +2,7 @@
 
 This is the GIF variant, with codes of 9 to 12 bits, a clear code and an end code. No Python library
 provides it. The output is byte-identical to Go's. As in Go, bytes after the end code are ignored,
-and a missing end code is an error. codec.py handles the envelope.
+and a missing end code is an error. codec.py wraps the compressed bytes in a memberlist message.
 
 Source: Welch (1984); Go `compress/lzw`.
 """

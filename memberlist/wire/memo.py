@@ -14,9 +14,9 @@ MEMO_KEY_SIZE_MAX: Final = 1152  # a member with the largest name and metadata t
 class Memo(Generic[Value]):
     """A bounded cache for a pure function of bytes; recently used entries are retained.
 
-    The cache has two generations, each a dict. When the recent generation is full, it becomes the
-    older generation. An entry that is found in the older generation is copied to the recent
-    generation. As a fast path, callers may look up a key directly in `recent`.
+    The cache has two generations, each a dict. When the recent generation is full, it replaces the
+    older generation, whose entries are discarded. An entry that is found in the older generation is
+    copied to the recent generation. As a fast path, callers may look up a key directly in `recent`.
 
     Attributes:
         recent: The dict of the recent generation. Callers must not modify it or keep a reference to
@@ -40,7 +40,7 @@ class Memo(Generic[Value]):
         return value
 
     def get_all(self, keys: list[bytes]) -> list[Value | None]:
-        """Return the cached value for each key, or None."""
+        """Return a list with the cached value of each key, and None for each key not cached."""
         values = list(map(self.recent.get, keys))
         if all(values) or not self._older or self._older.keys().isdisjoint(keys):
             return values

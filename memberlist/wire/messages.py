@@ -1,7 +1,7 @@
 """The wire messages as plain objects, one class per type; an alive message is a `Node`.
 
-This module is independent of bytes (codec.py) and of message handling (memberlist.py). Attribute
-names are the protocol's terms; the codec maps them to HashiCorp's field names.
+This module neither encodes messages (see codec.py) nor handles them (see memberlist.py). The codec
+maps the attribute names to the field names of HashiCorp's wire format.
 
 Source: memberlist `net.go`.
 """
@@ -98,7 +98,8 @@ class IndirectPing(Message):
     Attributes:
         sequence: The prober's sequence number (u32), which the ack or nack to the prober repeats.
         node: Name of the member to ping.
-        target: The address of the member to ping; port 0 means the helper's own port.
+        target: The address of the member to ping; port 0 means the port on which the receiver of
+            this request listens.
         nack: Whether the prober wants a nack if the target does not respond.
         source: The address for the response; None means the packet's source.
         source_name: Name of the prober, empty if not given.
@@ -124,11 +125,11 @@ class IndirectPing(Message):
 
 
 class Ack(Message):
-    """The response to a ping, sent by the probed member or relayed by a helper.
+    """The response to a ping, sent by the probed member or relayed after an indirect ping.
 
     Attributes:
         sequence: The ping's sequence number (u32).
-        payload: The application's bytes, such as a coordinate; empty when relayed.
+        payload: Application data, such as a network coordinate; empty in a relayed ack.
     """
 
     __slots__ = __match_args__ = ("sequence", "payload")
@@ -139,7 +140,7 @@ class Ack(Message):
 
 
 class Nack(Message):
-    """A helper's response to an indirect ping whose target did not respond.
+    """The response to an `IndirectPing` request if the member to be pinged did not respond.
 
     Attributes:
         sequence: The indirect ping's sequence number (u32).
@@ -177,7 +178,7 @@ class Dead(Message):
 
 
 class ErrorReply(Message):
-    """A peer's error message for a stream that it could not serve."""
+    """The error response that a peer sends on a stream if it cannot handle the request."""
 
     __slots__ = __match_args__ = ("text",)
 
@@ -200,7 +201,7 @@ class PushPull(Message):
     Attributes:
         join: Whether the exchange is part of a join.
         nodes: All known members, including the sender.
-        user_state: The application's bytes; empty if there are none.
+        user_state: The application's state; empty if the application sends no state.
     """
 
     __slots__ = __match_args__ = ("join", "nodes", "user_state")

@@ -4,10 +4,10 @@ The outer layers are the label, encryption and CRC, in that order. Inside them, 
 compound messages may be nested in any order. This module is independent of the messages inside
 (codec.py).
 
-Decoding is liberal where peers differ: a CRC is always optional, and the complete parts of a
+Decoding tolerates differences between peers: a CRC is always optional, and the complete parts of a
 truncated compound message are still read. In other respects, decoding is stricter than in Go. The
-nesting depth, the number of parts and the decompressed size are limited. A packet with an
-unreadable inner layer or an empty message is rejected as a whole.
+nesting depth, the number of parts and the decompressed size are limited. A whole packet is rejected
+if it contains no message, or if a compound or compressed message inside it cannot be decoded.
 
 Source: memberlist `net.go`, `label.go`, `util.go`.
 """
@@ -49,9 +49,9 @@ class PacketLimits(NamedTuple):
     """Limits on the decoded contents of one datagram.
 
     Attributes:
-        parts: Maximum number of messages after all unpacking.
+        parts: Maximum number of messages after all compound and compressed messages are unpacked.
         depth: Maximum nesting depth of compound and compressed messages.
-        decompressed_size: Maximum total size of all parts after decompression.
+        decompressed_size: Maximum total size in bytes of all decompressed data.
     """
 
     parts: int
@@ -64,8 +64,8 @@ class PacketCodec:
 
     Attributes:
         overhead: The maximum number of bytes that `seal` adds for the label, the CRC and
-            encryption. The encryption overhead is included even if the keyring is empty, because
-            keys may be added at any time.
+            encryption. The encryption overhead is included whenever a keyring was given, even an
+            empty keyring, because keys may be added at any time.
         unsealed_below: A size threshold in bytes. If a message is smaller and needs no CRC, `seal`
             returns the message unchanged, so the caller can skip `seal`. The value is 0 if there is
             a label or a keyring.
@@ -106,16 +106,16 @@ class PacketCodec:
 
         Args:
             label: The cluster's label, at most `LABEL_SIZE_MAX` bytes; empty if there is no label.
-            label_check_skipped: Whether a proxy removes labels. If so, a packet with a label is
-                rejected.
+            label_check_skipped: Whether a proxy removes the label from incoming packets. If so, a
+                packet that still has a label is rejected.
             keyring: The encryption keys, which may change at any time. None or empty means that
                 encryption is off.
-            verify_incoming: Whether to reject plaintext while there are keys.
-            verify_outgoing: Whether to encrypt while there are keys.
+            verify_incoming: Whether to reject unencrypted packets if the keyring is not empty.
+            verify_outgoing: Whether to encrypt outgoing packets if the keyring is not empty.
             encryption_version: The encryption version for outgoing packets: 0 or 1.
             compression: Whether to compress a message if that makes it smaller.
             compression_size_min: The minimum size of a message to compress, in bytes.
-            entropy: Returns random bytes for nonces.
+            entropy: A function that returns the requested number of random bytes, for nonces.
             limits: Limits on a packet's decoded contents.
 
         Raises:
@@ -146,7 +146,8 @@ class PacketCodec:
         """Return the message inside a datagram, without label, encryption and CRC.
 
         Raises:
-            DecodeError: `empty`, `label`, `decrypt`, `plaintext` (encryption is required) or `crc`.
+            DecodeError: The reason is `empty`, `label`, `crc` or `decrypt`. The reason `decrypt`
+                includes an unencrypted packet when encryption is required.
         """
         if data and data[0] < _HAS_CRC and not self._header and not self._ring:
             return data
@@ -178,7 +179,9 @@ class PacketCodec:
         return unfolding.parts, unfolding.lost
 
     def seal(self, message: bytes, crc: bool) -> bytes:
-        """Return the datagram that carries `message`, at most `overhead` bytes longer.
+        """Return `message` as a datagram: compressed, encrypted and labelled as configured.
+
+        The datagram is at most `overhead` bytes longer than `message`.
 
         Args:
             message: The message, including its type byte.
@@ -232,7 +235,10 @@ class _Unfolding:
         self._budget = limits.decompressed_size
 
     def unfold(self, message: bytes, depth: int) -> None:
-        """Split a compound or compressed message of at most `depth` layers, including its own."""
+        """Unpack a compound or compressed message, and append its messages to `parts`.
+
+        `depth` is the maximum nesting depth; `message` itself counts as one level.
+        """
         if depth <= 0:
             raise DecodeError("too-deep", "compound or compressed messages are nested too deeply")
         inner: Sequence[bytes]

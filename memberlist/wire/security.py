@@ -1,8 +1,8 @@
 """The keyring, and AES-GCM encryption of packets and stream frames.
 
-The encrypted form is a version byte, a nonce, the ciphertext and a tag. Version 1 has no padding.
-Version 0 (protocol 1) pads to 16 bytes with PKCS#7. Callers supply the nonce, and pass labels and
-frame headers as associated data.
+The encrypted form is a version byte, a nonce, the ciphertext and a tag. Encryption version 1 has no
+padding. Encryption version 0, which protocol version 1 uses, pads the plaintext to a multiple of 16
+bytes with PKCS#7. Callers supply the nonce, and pass labels and frame headers as associated data.
 
 Version 0 padding that is longer than the plaintext raises `DecodeError`; the Go library panics.
 
@@ -24,16 +24,19 @@ TAG_SIZE = 16
 KEY_SIZES = (16, 24, 32)
 _BLOCK_SIZE = 16
 
-#: The maximum overhead of encryption in bytes, by encryption version. Shorter data cannot be
-#: decrypted.
+#: The maximum overhead of encryption in bytes, by encryption version. Received data that is shorter
+#: than this overhead is rejected.
 ENCRYPTION_OVERHEAD = {0: 1 + NONCE_SIZE + _BLOCK_SIZE + TAG_SIZE, 1: 1 + NONCE_SIZE + TAG_SIZE}
 
 
 class Keyring:
-    """The keys that a member accepts. The first key is the primary key, which encrypts.
+    """The gossip encryption keys of a member.
 
-    The state machine and the application share one object, and a change applies from the next
-    packet on. An empty ring means that encryption is off.
+    Any of the keys can decrypt incoming messages. The first key is the primary key, which encrypts
+    outgoing messages.
+
+    The state machine and the application share one `Keyring` object, so a key change takes effect
+    with the next packet. An empty keyring means that encryption is off.
 
     Attributes:
         ring: Pairs of key and cipher, primary first; read-only. Key changes modify this list in
@@ -43,7 +46,7 @@ class Keyring:
     __slots__ = ("ring",)
 
     def __init__(self, keys: Iterable[bytes] = (), primary: bytes | None = None) -> None:
-        """Install `keys` in order, after `primary` if one is given.
+        """Install `primary` and then `keys`. Without `primary`, the first of `keys` is primary.
 
         Raises:
             ValueError: A key is not 16, 24 or 32 bytes.
@@ -120,7 +123,8 @@ class Keyring:
             aad: Associated data, which is authenticated but not encrypted. The receiver must pass
                 the same bytes to `open`.
             nonce: 12 bytes that were never used with this key.
-            version: The encryption version: 1, or 0 for protocol version 1.
+            version: The encryption version, 0 or 1. Only memberlist protocol version 1 needs
+                encryption version 0.
 
         Raises:
             KeyringError: The ring is empty.
@@ -199,7 +203,8 @@ def sealed_size(size: int, version: int) -> int:
 def _without_padding(plaintext: bytes) -> bytes:
     """Remove the padding, whose size is the last byte; the other padding bytes are not checked.
 
-    `plaintext` is never empty: version 0 has at least one block.
+    `plaintext` is never empty, because a message of encryption version 0 has at least one 16-byte
+    block.
     """
     padding = plaintext[-1]
     if padding > len(plaintext):

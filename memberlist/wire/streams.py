@@ -1,4 +1,4 @@
-"""Streams: the layers of one connection, and the messages that only streams carry.
+"""The wire format of TCP streams, and of the messages that are sent only on streams.
 
 Each direction of a stream carries one message. This module encodes that message, and decodes it
 incrementally. The layers are, outermost first: the label (sent only by the side that opens the
@@ -52,12 +52,14 @@ HEADER_SIZE_MAX: Final = 65536
 NODE_STATE_SIZE_MAX: Final = 65536
 
 _FRAME_HEADER_SIZE: Final = 5
-#: Maximum number of invalid entries skipped in one push/pull. An invalid entry may be one byte, or
-#: less when compressed, but costs as much CPU time as a valid member.
+#: Maximum number of invalid entries skipped in one push/pull. The limit is needed because an
+#: invalid entry may be only one byte long, or less when compressed, but takes as much CPU time to
+#: decode as a valid entry.
 REFUSED_MAX: Final = 1024
-#: Largest entry without `NODE_STATE_PREFIX`.
+#: Maximum size in bytes of a push/pull entry, excluding its `NODE_STATE_PREFIX`.
 _PIECE_SIZE_MAX: Final = NODE_STATE_SIZE_MAX - len(NODE_STATE_PREFIX)
-#: Minimum number of buffered bytes at which push/pull entries are split in bulk.
+#: Minimum number of buffered bytes at which push/pull entries are decoded as a batch instead of one
+#: by one.
 _BULK_SIZE_MIN: Final = 512
 
 _PUSH_PULL: Final = MessageType.PUSH_PULL.value
@@ -75,12 +77,12 @@ _WHOLE_MESSAGES: Final[dict[int, Callable[[bytes], StreamMessage]]] = {
 
 
 class StreamLimits(NamedTuple):
-    """Limits on the data in one direction of a stream.
+    """Limits on the data in one direction of a stream. Sizes are in bytes.
 
     Attributes:
         frame_size: Maximum size of an encrypted frame, or of a compressed message.
         decompressed_size: Maximum size of a message after any decompression.
-        nodes: Maximum number of entries in a push/pull.
+        nodes: Maximum number of member records in a push/pull.
         user_state_size: Maximum size of the application's state in a push/pull.
         user_message_size: Maximum size of a user message.
     """
@@ -93,7 +95,7 @@ class StreamLimits(NamedTuple):
 
 
 class StreamDecoder:
-    """Decodes the single message in one direction of a stream, from arbitrary chunks.
+    """Decodes the single message in one direction of a stream, as its bytes arrive in chunks.
 
     Attributes:
         refused: The number of invalid push/pull entries that were skipped.
@@ -135,17 +137,18 @@ class StreamDecoder:
         reply: bool,
         limits: StreamLimits,
     ) -> None:
-        """Initialise a decoder for one direction.
+        """Initialise a decoder for the bytes that this member receives on one stream.
 
         Args:
             label: The cluster's label; empty if there is no label.
-            label_check_skipped: Whether a proxy removes labels. If so, a stream with a label is
-                rejected.
+            label_check_skipped: Whether a proxy removes the label from incoming streams. If so, a
+                stream that still has a label is rejected.
             keyring: The encryption keys, which may change at any time. None or empty means that
                 encryption is off.
-            verify_incoming: Whether to reject plaintext while there are keys.
-            reply: Whether this member opened the stream. The response then has no label header, but
-                its associated data still ends with the label.
+            verify_incoming: Whether to reject an unencrypted stream if the keyring is not empty.
+            reply: Whether the decoder reads the response on a stream that this member opened. A
+                response has no label header, but the label is still part of the associated data
+                that encryption authenticates.
             limits: The size limits for this direction.
         """
         self._label = label
@@ -183,7 +186,8 @@ class StreamDecoder:
         Raises:
             DecodeError: `label`, `plaintext` (encryption is required), `encrypted` (this member has
                 no key), `decrypt`, `unknown-type`, `malformed`, `bad-field`, `bad-compression`,
-                `truncated` (a frame ends before its message), `too-large` or `too-many-refused`.
+                `truncated` (a frame ends before its message), `too-large` or `too-many-refused` (a
+                push/pull has too many invalid entries).
 
         Complexity: O(len(data)) on average, regardless of the chunk size.
         """
@@ -231,7 +235,7 @@ class StreamDecoder:
         return True
 
     def _read_layer(self) -> bool:
-        """Read the first byte, which distinguishes an encrypted frame from a plain message."""
+        """Check whether the data after the label is an encrypted frame or is unencrypted."""
         buffer = self._buffer
         if not buffer:
             return False
@@ -298,7 +302,7 @@ class StreamDecoder:
         )
 
     def _read_header(self) -> bool:
-        """Read the header of a push/pull or a user message; its sizes are checked immediately."""
+        """Read the header of a push/pull or a user message, and check the declared sizes."""
         value = self._take_value()
         if not value:
             return False
@@ -341,12 +345,12 @@ class StreamDecoder:
         return True
 
     def _read_nodes_together(self) -> None:
-        """Read the buffered entries, except the last, by splitting at `NODE_STATE_PREFIX`.
+        """Decode all buffered push/pull entries but the last, by splitting at `NODE_STATE_PREFIX`.
 
         A resulting piece is a whole entry if it is in the cache or decodes without leftover bytes.
-        The split can produce other pieces if an entry's metadata contains the prefix, or its fields
-        are not in canonical order. From the first such piece on, `_take_value` reads the entries
-        one by one.
+        A piece may not be a whole entry if an entry's metadata contains the prefix, or if an
+        entry's fields are not in alphabetical order. From the first piece that is not a whole
+        entry, `_take_value` reads the entries one by one.
         """
         first, *pieces = bytes(self._buffer).split(NODE_STATE_PREFIX, self._nodes_missing)
         if first or not pieces:
@@ -365,7 +369,11 @@ class StreamDecoder:
         self._spend(size)
 
     def _read_pieces(self, pieces: list[bytes], known: list[Node | None]) -> int:
-        """Decode the entries that are None in `known`; return the number of entries read."""
+        """Add the member records of `pieces` to the message; return the number of pieces consumed.
+
+        `known` contains each piece's record, or None if the piece must still be decoded. Reading
+        stops at the first piece that is too large or is not a whole push/pull entry.
+        """
         append = self._nodes.append
         for place, node in enumerate(known):
             if node is not None:
@@ -385,7 +393,7 @@ class StreamDecoder:
         return len(pieces)
 
     def _read_rest(self) -> bool:
-        """Read the raw bytes at the end: the user state, or the user message itself."""
+        """Read the message's final bytes: a push/pull's user state, or a user message's payload."""
         if len(self._buffer) < self._size:
             return False
         rest = bytes(self._buffer[: self._size])
@@ -419,7 +427,7 @@ class StreamDecoder:
         return value
 
     def _unpack(self, inner: bytes) -> None:
-        """Continue with `inner`, the complete contents of a decrypted or decompressed layer."""
+        """Replace the buffer with `inner`, the decrypted or decompressed data, to decode next."""
         self._buffer = bytearray(inner)
         self._whole = True
         self._step = self._read_kind
@@ -449,7 +457,7 @@ def _check(what: str, size: int, limit: int) -> None:
 
 
 def encode_push_pull(join: bool, nodes: Iterable[Node], user_state: bytes) -> bytes:
-    """Encode a full state as one message.
+    """Encode the member records `nodes` and the application's state as one push/pull message.
 
     Complexity: O(nodes), 50 ns for a record that was encoded before.
     """
@@ -482,18 +490,19 @@ def seal_stream(
     entropy: Callable[[int], bytes],
     reply: bool,
 ) -> bytes:
-    """Return all the bytes of one direction of a stream.
+    """Return the bytes to send on a stream: `message`, compressed and encrypted as requested.
 
     Args:
         message: The message, including its type byte.
         label: The cluster's label; empty if there is no label.
-        keyring: None or empty means that encryption is off.
-        verify_outgoing: Whether to encrypt while there are keys.
-        encryption_version: 0 or 1.
+        keyring: The encryption keys. None or an empty keyring means that encryption is off.
+        verify_outgoing: Whether to encrypt the message if the keyring is not empty.
+        encryption_version: The encryption version: 0 (padded) or 1 (not padded).
         compression: Whether to compress. As in Go, a stream is compressed even if that makes it
             longer.
-        entropy: Returns random bytes for nonces.
-        reply: Whether the peer opened the stream. If so, no label is sent.
+        entropy: A function that returns the requested number of random bytes, for nonces.
+        reply: Whether `message` is the response on a stream that the peer opened. A response has no
+            label header.
     """
     if compression:
         message = encode_compressed(message)
