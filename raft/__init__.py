@@ -14,11 +14,12 @@ protocol:
   `Persist`, one message to each follower, and one `EntriesCommitted`.
 - **`Persist`** must be written to disk and reported with `persisted(seq, now)`. Outputs that depend
   on the write are withheld until that call, so every returned message may be sent immediately. If
-  the driver never calls `persisted`, the server stalls, but no data is lost.
+  the driver never calls `persisted`, the server stops making progress, but no data is lost.
 - **`next_timeout()`** returns the time at which `handle_timeout` is due, or None if no timer is
   running. An early call of `handle_timeout` has no effect.
-- **Peer input never raises.** A message that cannot be handled is dropped, counted and reported
-  (`MessageRejected`). An invalid call raises an exception before any state changes.
+- **A peer's message never raises an exception.** A message that cannot be handled is dropped,
+  counted and reported (`MessageRejected`). An invalid call raises an exception before any state
+  changes.
 - **Behaviour is deterministic**: all randomness comes from the `rng` argument. Pass `Random()` in
   production and a seeded generator in tests.
 - **Every request has an outcome.** A proposal is reported as committed, as lost, or as having an
@@ -27,12 +28,13 @@ protocol:
 
 Messages are objects; `raft.codec` converts them to bytes and back. `raft.wal` stores the log and
 streams large snapshots, `raft.sessions` ensures that a retried command is executed only once, and
-`raft.promotion` reports when a learner has caught up. `raft.groups` runs many groups in one
+`raft.promotion` reports when a learner has caught up. `raft.groups` runs many Raft groups in one
 process.
 
 `raft.raft` defines all inputs and queries, `raft.outputs` all outputs, and `raft.messages` the
-messages between servers. `raft.server` implements the Raft paper, one module per section.
-`raft.membership` has configurations and quorums, and `raft.testing` has a simulator.
+messages between servers. `raft.server` implements the algorithm, with one module for each part,
+such as elections or reads. `raft.membership` has configurations and quorums, and `raft.testing` has
+a simulator.
 
 >>> from random import Random
 >>> from raft import Config, Configuration, EntriesCommitted, Persist, Raft

@@ -14,19 +14,20 @@ from raft.membership.changes import Change, SingleChange
 from raft.membership.configuration import Configuration
 from raft.stored import HardState, Snapshot, SnapshotData, SnapshotFile, Stored
 
-#: Maximum time value, in seconds. Larger floats are too imprecise for deadlines.
+#: Maximum absolute value of a `now` argument, in seconds. Larger floats are too imprecise for
+#: deadlines.
 TIME_MAX = 1e12
 
 Time: TypeAlias = Any
 """An unvalidated time argument.
 
-If the signatures used `float`, compiled modules would reject other types before `check_time` could
-raise a descriptive error.
+The type is `Any` and not `float`, because a compiled module enforces its annotations. With `float`,
+a compiled function would reject a wrong type before `check_time` could raise a descriptive error.
 """
 
 
 def check_type(value: object, kind: type, name: str) -> None:
-    """Raise `TypeError` if an argument has the wrong type."""
+    """Raise `TypeError` if `value`, the argument called `name`, is not an instance of `kind`."""
     if not isinstance(value, kind):
         raise TypeError(f"{name} must be a {kind.__name__}, not {type(value).__name__}")
 
@@ -86,7 +87,7 @@ def check_payloads(payloads: Sequence[bytes], size_max: int) -> tuple[tuple[byte
 
 
 def check_message(message: object) -> None:
-    """Raise `TypeError` if an object is not a message."""
+    """Raise `TypeError` if `message` has no `term` attribute, and so is not a Raft message."""
     if not hasattr(message, "term"):
         hint = ""
         if isinstance(message, bytes):

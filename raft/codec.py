@@ -4,9 +4,11 @@ This codec is optional: `Raft` works on message objects, and any codec may encod
 does no framing: one call encodes or decodes one message.
 
 A message is `[version, kind, to, source, term, fields...]`, with the fields in the order of the
-message's constructor. Log entries are encoded as flat columns of bytes (see `raft.packing`). The
-array ends with the cluster ID and the result of `raft.packing.pack_supplement`. These two are
-omitted if both are empty. A receiver handles unknown data as follows:
+message's constructor. Log entries are encoded column by column, with one byte string for all terms,
+one for all payloads, and so on (see `raft.packing`). The array ends with the cluster ID and a
+supplement, which holds the cluster IDs and removed server IDs of the configurations in the message.
+The cluster ID and the supplement are omitted if both are empty. A receiver handles unknown data as
+follows:
 - unknown version or kind: the message is rejected. A change that receivers must not ignore needs a
   new version or kind;
 - extra elements: the elements are ignored. A new release may therefore append an optional element,
@@ -132,7 +134,7 @@ def _bytes(value: Any) -> bytes:
 
 
 def _member_of(members: Sequence[Any]) -> _Unpack:
-    """Return a function that decodes an integer `i` to the enumeration member `members[i]`."""
+    """Return a function that decodes an integer `i` to the enum value `members[i]`."""
 
     def unpack(value: Any) -> Any:
         if type(value) is not int or not 0 <= value < len(members):
@@ -195,7 +197,8 @@ _FIELDS: dict[type[Message], tuple[_Field, ...]] = {
     Propose: (_COUNT, _PAYLOADS),
     ProposeResponse: (_COUNT, _COUNT, _COUNT, _DROP),
 }
-#: Number of trailing fields that a sender may omit. Omitted fields get their defaults.
+#: The number of trailing fields that a sender may omit, by message class. Omitted fields get their
+#: defaults.
 _APPENDED: dict[type[Message], int] = {HeartbeatResponse: 2, TimeoutNow: 1}
 
 
@@ -243,7 +246,7 @@ def encode(message: Message) -> bytes:
 
 
 def _pack_fields(message: Message) -> list[Any]:
-    """Return the array elements of a message of any kind."""
+    """Return the elements of the msgpack array that encodes `message`, for any message class."""
     layout = _LAYOUTS.get(type(message))
     if layout is None:
         raise TypeError(
@@ -323,7 +326,10 @@ def _unpack_fields(kind: int, elements: list[Any]) -> Message:
 
 
 def _complete_configurations(message: Message, supplement: Sequence[Any]) -> None:
-    """Restore the cluster ID and removed IDs of a message's configurations from `supplement`."""
+    """Restore the cluster ID and the removed server IDs of each configuration in `message`.
+
+    `supplement` is the list of array elements that follow the message's cluster ID.
+    """
     if type(message) is AppendEntries:
         message.entries, _ = apply_supplement(supplement, message.entries, None)
     elif type(message) is InstallSnapshot:
@@ -374,7 +380,8 @@ def encode_batch(messages: Iterable[tuple[str, Message]]) -> bytes:
 def encode_batches(messages: Iterable[tuple[str, Message]], size_max: int) -> list[bytes]:
     """Encode messages as batches of at most `size_max` bytes each.
 
-    A message that is larger than `size_max` gets a separate batch, which exceeds the limit.
+    A message that does not fit in `size_max` bytes is encoded alone in a batch that exceeds the
+    limit.
     """
     batches: list[list[tuple[bytes, bytes]]] = []
     room = 0

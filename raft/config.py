@@ -49,14 +49,14 @@ _FIXED = ("lease_reads", "quiescence", "persists_max", "gated_messages_max")
 class Config:
     """The settings of one server. Durations are in seconds, and sizes are in bytes.
 
-    All servers of a cluster should agree on `election_timeout`, `check_quorum` and `lease_reads`. A
-    leader lease is safe only if every voter denies votes to other candidates until the lease has
-    expired.
+    All servers of a cluster should agree on `election_timeout`, `check_quorum` and `lease_reads`.
+    In particular, a leader lease is safe only if every voter denies votes to other candidates until
+    the lease has expired.
 
     Attributes:
-        election_timeout: Minimum time without contact from a leader before a server campaigns
-            (ElectionTick). With `check_quorum`, a leader steps down if no quorum has responded for
-            this long.
+        election_timeout: Minimum time without contact from a leader before a server starts an
+            election (etcd's ElectionTick). With `check_quorum`, a leader steps down if no quorum
+            has responded for this long.
         election_timeout_max: The randomized election timeout is uniform in [`election_timeout`,
             `election_timeout_max`). A value of 0 sets the upper bound to twice `election_timeout`.
         heartbeat_interval: Time between a leader's heartbeats. It must be less than
@@ -64,30 +64,32 @@ class Config:
         pre_vote: Whether a server checks that it could win an election before it increments its
             term (dissertation 9.6). With `check_quorum`, a voter denies pre-votes while it is in
             contact with a leader. Without `check_quorum`, a partitioned server whose log is up to
-            date may depose the leader when it reconnects.
+            date may depose the leader when the partition heals.
         check_quorum: Whether a leader steps down when it loses contact with a quorum, and whether
             servers in contact with a leader deny votes (leader stickiness, dissertation 6.2 and
             4.2.3).
         lease_reads: Whether `read(lease=True)` is allowed. If so, a restarted server denies votes
             for one `election_timeout`, because a leader's lease may depend on that server.
-        clock_drift_bound: Maximum rate difference between the fastest and the slowest clock, as a
-            fraction. A larger value shortens leases (see `lease_duration`).
+        clock_drift_bound: Maximum rate difference between the fastest and the slowest clock in the
+            cluster, as a fraction (0.01 is 1%). A larger value shortens leases (see
+            `lease_duration`).
         priority: This server's election priority. The server denies its vote to a candidate with a
             lower priority, unless the candidate's log is more up to date than the server's log.
             Priorities affect only liveness, not safety (as in raft-rs).
         priority_transfer: Whether a leader transfers leadership to the voter with the highest
-            priority, if that priority is above the leader's. The voter must first keep up with the
-            log for three election timeouts.
+            priority, if that priority is above the leader's. The transfer starts only after that
+            voter has kept up with the leader's log for three election timeouts.
         reuse_ids: Whether the ID of a removed server may be added again. Reusing an ID is safe only
-            if the server returns with its disk intact. Use the same value on all servers.
+            if the server rejoins with all of its persisted state. Use the same value on all
+            servers.
         disk_timeout: A leader steps down if its disk finishes no write for this long, provided that
             some committed entries are not yet durable on the leader. 0 means four times
             `election_timeout`. While the leader writes a snapshot, the timeout is one second longer
-            for each 10 MB.
+            for each 10 MB of the snapshot.
         append_size_max: Maximum encoded size (see `raft.codec.encode`) of a message that carries
-            entries or a snapshot chunk (MaxSizePerMsg). An entry that exceeds the limit is sent in
-            a separate message. A limit below 512 bytes applies only to the entries' payloads, and
-            not to the encoded message.
+            entries or a snapshot chunk (MaxSizePerMsg). An entry that exceeds the limit is sent
+            alone in one oversized message. If the limit is below 512 bytes, only the entries'
+            payloads count towards the limit, and the encoding overhead does not.
         append_entries_max: Maximum number of entries in one message.
         inflight_messages_max: Maximum number of unacknowledged messages with entries per follower
             (MaxInflightMsgs).
@@ -98,16 +100,18 @@ class Config:
             is durable on the leader. If the backlog is empty, this limit does not apply to the next
             proposal. A follower also stops accepting entries while this many bytes are waiting to
             be written to its disk.
-        uncommitted_entries_max: Like `uncommitted_size_max`, but as a number of entries.
+        uncommitted_entries_max: Maximum number of entries in the leader's backlog (see
+            `uncommitted_size_max`).
         gated_messages_max: Maximum number of outgoing messages that are withheld until a disk write
-            is durable. Further such messages are dropped, as if the network had lost them. Must be
-            at least `persists_max`.
+            is durable. Beyond this limit, messages that would be withheld are dropped, as if the
+            network had lost them. Must be at least `persists_max`.
         payload_size_max: Maximum size of one proposal.
         committed_entries_max: Maximum number of entries in one `EntriesCommitted`.
         forwarding: Whether this server forwards proposals to the leader, and accepts forwarded
             proposals as the leader. A forwarded proposal can be applied twice if the network
-            duplicates it; use `raft.sessions` to prevent that.
-        forwarded_max: Maximum number of pending forwarded proposals.
+            duplicates the message; use `raft.sessions` to detect duplicates.
+        forwarded_max: Maximum number of proposals that this server has forwarded to the leader and
+            whose outcome is pending.
         reads_max: Maximum number of pending reads.
         read_timeout: Time after which a read fails; 0 means twice `election_timeout`.
         forward_timeout: Time after which the outcome of a forwarded proposal is reported as
@@ -121,14 +125,15 @@ class Config:
         trailing_size_max: Maximum total size of the entries that a leader's `compact` keeps in
             addition to `trailing_entries`. The leader keeps these entries for a responsive follower
             that is installing a snapshot or is catching up after a snapshot. If the log grows by
-            more than this size before the follower catches up, the follower receives one snapshot
-            after another.
+            more than this size before the follower catches up, the follower needs a new snapshot,
+            possibly again and again.
         snapshot_chunk_size: Size of a snapshot chunk, further limited by `append_size_max`.
         snapshot_chunks_max: Maximum number of snapshot chunks in flight to one follower.
         snapshot_size_max: Maximum size of a received snapshot. A follower rejects a larger snapshot
-            as `snapshot too large`.
+            with the reason `snapshot too large`.
         quiescence: Whether `quiesce` may stop the heartbeats of an idle leader and the timers of
-            its followers. The driver must then report failed servers with `unreachable`.
+            its followers. If true, the driver must report failed servers with `Raft.unreachable`,
+            because a quiescent server does not detect failures.
     """
 
     election_timeout: float = field(default=1.0, validator=_number(1e-6, 1e6))
@@ -203,7 +208,10 @@ class Config:
 
     @property
     def lease_duration(self) -> float:
-        """The duration of a lease, in seconds from the start of its heartbeat round.
+        """The duration of a leader lease, in seconds.
+
+        The lease starts when the leader sends a round of heartbeats that a quorum later
+        acknowledges.
 
         The duration is the election timeout, reduced to allow for clock drift (dissertation 6.4.1).
         """
@@ -211,20 +219,20 @@ class Config:
 
     @property
     def disk_limit(self) -> float:
-        """The effective `disk_timeout`, in seconds."""
+        """`disk_timeout` in seconds, or four times `election_timeout` if `disk_timeout` is 0."""
         return self.disk_timeout or 4 * self.election_timeout
 
     @property
     def read_limit(self) -> float:
-        """The effective `read_timeout`, in seconds."""
+        """`read_timeout` in seconds, or twice `election_timeout` if `read_timeout` is 0."""
         return self.read_timeout or 2 * self.election_timeout
 
     @property
     def forward_limit(self) -> float:
-        """The effective `forward_timeout`, in seconds."""
+        """`forward_timeout` in seconds, or four times `election_timeout` if the setting is 0."""
         return self.forward_timeout or 4 * self.election_timeout
 
     @property
     def transfer_limit(self) -> float:
-        """The effective `transfer_timeout`, in seconds."""
+        """`transfer_timeout` in seconds, or `election_timeout` if `transfer_timeout` is 0."""
         return self.transfer_timeout or self.election_timeout

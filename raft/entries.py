@@ -22,11 +22,13 @@ from raft.membership.configuration import Configuration
 INDEX_MAX = TERM_MAX = 2**63 - 1
 #: A run of consecutive entries that have the same term, as (first index, term).
 TermRun: TypeAlias = tuple[int, int]
-#: An internal entry, as (index, configuration). The configuration is None for an empty entry.
+#: An entry that is not a command (a no-op or a configuration entry), as (index, configuration). The
+#: configuration is None for an empty entry.
 Mark: TypeAlias = tuple[int, Configuration | None]
-#: The nominal size of a configuration in bytes, for limits on the size of entries.
+#: The number of bytes that each configuration entry counts towards size limits, in addition to its
+#: payload and regardless of its encoded size.
 CONFIGURATION_SIZE = 256
-#: A search key that returns the index of a run or a mark.
+#: A key function for `bisect` that returns the log index of a `TermRun` or a `Mark`.
 index_of: Callable[[tuple[int, object]], int] = itemgetter(0)
 
 
@@ -50,7 +52,7 @@ class EntryKind(Enum):
     stores every command as an empty entry.
     """
     CONFIGURATION = "configuration"
-    """A configuration, which takes effect when applied. The payload is the change's context."""
+    """A cluster configuration, which takes effect when applied. The payload is `Change.context`."""
 
 
 @frozen
@@ -62,7 +64,8 @@ class Entry:
         index: The position in the log, starting at 1.
         payload: The command. In a configuration entry, the payload is the `Change.context`.
         kind: The type of the entry.
-        configuration: The configuration, if `kind` is `CONFIGURATION`.
+        configuration: The new cluster configuration if `kind` is `CONFIGURATION`, and otherwise
+            None.
     """
 
     term: int
@@ -108,11 +111,11 @@ class Entries(Sequence[Entry]):
             the sequence would begin.
         runs: The (first index, term) of each run of entries with the same term, in order. Empty if
             there are no entries.
-        payloads: The payload of each entry. An empty entry has b"", and a configuration entry has
-            the change's context.
-        marks: Index and configuration of each internal entry, in order; the configuration is None
-            for empty entries.
-        size: Total size of the payloads, plus `CONFIGURATION_SIZE` for each configuration.
+        payloads: The payload of each entry. The payload of a no-op entry is b"", and the payload of
+            a configuration entry is the `Change.context`.
+        marks: The (index, configuration) of each entry that is not a command, in order. The
+            configuration is None for an empty (no-op) entry.
+        size: Total size of the payloads in bytes, plus `CONFIGURATION_SIZE` for each configuration.
 
     Iteration creates an `Entry` for each entry; `commands` is faster if you need only the commands.
     """
@@ -178,7 +181,7 @@ class Entries(Sequence[Entry]):
         return self.runs[bisect_right(self.runs, index, key=index_of) - 1][1]
 
     def commands(self) -> Iterable[tuple[int, bytes]]:
-        """Return the index and payload of each of the application's entries.
+        """Return the (index, payload) of each command; skip empty and configuration entries.
 
         >>> no_op = Entry(3, 7, kind=EntryKind.EMPTY)
         >>> list(Entries.of([no_op, Entry(3, 8, b"set x")]).commands())
@@ -191,9 +194,10 @@ class Entries(Sequence[Entry]):
         return [pair for pair in numbered if pair[0] not in marked]
 
     def between(self, first: int, last: int) -> Entries:
-        """Return the entries from `first` to `last` inclusive, which must be in this sequence.
+        """Return the entries at log indexes `first` to `last` inclusive, which must all exist.
 
-        The result is empty if `first` is above `last`, even if both are out of range.
+        The result is empty if `first` is above `last`. Even then, `first` must be at least
+        `first_index`, and `last` must be at most `last_index`.
         """
         if first == self.first_index and last == self.last_index:
             return self
@@ -209,8 +213,8 @@ class Entries(Sequence[Entry]):
     def without_payloads(self) -> Entries:
         """Return a copy for a witness, which has the terms and configurations but no commands.
 
-        Commands are marked as empty entries, so the receiver applies nothing, even before it learns
-        that it is a witness.
+        Each command is replaced by an empty entry, so the receiving server applies no commands,
+        even if it does not yet know that it is a witness.
         """
         configurations = dict(self.marks)
         marks = tuple(
@@ -274,7 +278,7 @@ def _size_of(payloads: tuple[bytes, ...], marks: tuple[Mark, ...]) -> int:
 
 
 def slice_runs(runs: Sequence[TermRun], first: int, last: int) -> tuple[TermRun, ...]:
-    """Return the part of `runs` that describes the entries from index `first` to `last`."""
+    """Return the (first index, term) runs of the entries at indexes `first` to `last` inclusive."""
     if first > last:
         return ()
     begin = bisect_right(runs, first, key=index_of) - 1
@@ -283,7 +287,7 @@ def slice_runs(runs: Sequence[TermRun], first: int, last: int) -> tuple[TermRun,
 
 
 def slice_marks(marks: Sequence[Mark], first: int, last: int) -> tuple[Mark, ...]:
-    """Return the `marks` (internal entries) whose indexes are from `first` to `last`."""
+    """Return the `marks` (empty and configuration entries) at `first` to `last` inclusive."""
     if not marks or marks[-1][0] < first:
         return ()
     begin = bisect_left(marks, first, key=index_of)

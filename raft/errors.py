@@ -10,9 +10,9 @@ class RaftError(Exception):
 
 
 class Drop(Enum):
-    """Why a proposal or membership change was dropped. Each member's value is the error message.
+    """Why a proposal or membership change was dropped. Each enum value is the error message.
 
-    Add new members at the end: `raft.codec` encodes a member by its position.
+    Add new values at the end, because `raft.codec` encodes a value as its position in this enum.
     """
 
     NOT_LEADER = "this server does not lead"
@@ -35,7 +35,7 @@ _ADVICE = {
 
 
 class ProposalDropped(RaftError):
-    """A proposal or change that did not enter the log; it will never take effect.
+    """A proposal or membership change was not appended to the log, and will never take effect.
 
     Attributes:
         reason: Why the proposal was dropped.
@@ -59,7 +59,7 @@ class NotLeader(ProposalDropped):
 
 
 class ChangePending(RaftError):
-    """This server has not yet applied an earlier configuration change.
+    """A membership change was rejected, because an earlier change may not be applied yet.
 
     Attributes:
         index: The next change has to wait until the log is applied up to this index.
@@ -78,7 +78,7 @@ class ConfigurationMismatch(RaftError):
 
     Attributes:
         expected: The `expected_index` that the caller passed to `Raft.change`.
-        actual: Index of the current configuration.
+        actual: The log index of the entry that contains the current configuration.
     """
 
     def __init__(self, expected: int, actual: int) -> None:
@@ -110,7 +110,7 @@ class UnknownSequence(RaftError):
 
 
 class CompactionRefused(RaftError):
-    """The snapshot's index is not yet applied, or is not above the last snapshot's index."""
+    """`compact` was called with an index that is not applied, or is not above the last snapshot."""
 
 
 class AlreadyBootstrapped(RaftError):

@@ -1,9 +1,9 @@
-"""The fast path of `raft.codec`, for the four messages of replication and heartbeats.
+"""The fast path of `raft.codec` for `AppendEntries`, `Heartbeat` and their responses.
 
-Each function converts between one message class and its array elements, without the loops over the
-field table of `raft.codec`. That table defines the encoding. A function returns None for any case
-that it does not handle, including every invalid message, and `raft.codec` then uses the table. A
-property test checks that both paths have the same results.
+Each function converts between one message class and its array elements, without looping over the
+table of fields (`_FIELDS`) that defines the encoding in `raft.codec`. A function returns None for
+any case that it does not handle, including every invalid message, and `raft.codec` then uses the
+table. A property test checks that both paths have the same results.
 """
 
 from __future__ import annotations
@@ -92,7 +92,8 @@ def _pack_heartbeat_response(message: HeartbeatResponse) -> list[Any]:
     ]
 
 
-#: The function that returns a message's elements, by message class.
+#: Maps a message class to the function that returns the msgpack array elements of such a message,
+#: without the cluster ID.
 PACKERS: Final[dict[type, Callable[[Any], list[Any] | None]]] = {
     AppendEntries: _pack_append,
     AppendEntriesResponse: _pack_append_response,
@@ -156,7 +157,8 @@ def _unpack_heartbeat_response(elements: list[Any]) -> Message | None:
     return message
 
 
-#: The number of elements that precede the cluster ID, and the decoding function, by kind.
+#: Maps a message kind to the number of array elements before the cluster ID, and to the decoding
+#: function.
 _UNPACKERS: Final[dict[int, tuple[int, Callable[[list[Any]], Message | None]]]] = {
     _APPEND: (16, _unpack_append),
     _APPEND_RESPONSE: (10, _unpack_append_response),
@@ -166,10 +168,12 @@ _UNPACKERS: Final[dict[int, tuple[int, Callable[[list[Any]], Message | None]]]] 
 
 
 def unpack_frequent(kind: int, elements: list[Any]) -> Message | None:
-    """Return the message that `elements` encode, or None if the field table must decide.
+    """Return the message that `elements` encode, or None if the fast path cannot decode it.
+
+    After a result of None, the caller must use the general decoder in `raft.codec`.
 
     Args:
-        kind: The message's kind.
+        kind: The index of the message's class in `raft.messages.KINDS`.
         elements: The decoded msgpack array, whose version and string lengths the caller has already
             validated.
     """

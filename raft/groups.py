@@ -3,9 +3,9 @@
 Idle groups can stop their heartbeats (quiesce), and then cause no network traffic.
 
 `Groups` is a state machine with the same sans-I/O interface as `Raft`. `Groups` runs the timers of
-all groups, and combines their outputs into one frame per peer and one disk write.
-`raft.wal.GroupStorage` stores those writes. The groups are independent of each other, and the cost
-of an input does not depend on the number of idle groups.
+all groups, and combines their outputs into one batch of messages (a frame) per peer and one disk
+write. `raft.wal.GroupStorage` stores those writes. The groups are independent of each other, and
+the cost of an input does not depend on the number of idle groups.
 
 Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats and quiescence.
 """
@@ -42,7 +42,11 @@ __all__ = [
 
 @frozen
 class SendFrame:
-    """Send `data` to the `Groups.receive` of the server `to`; the frame may be lost."""
+    """A request to the driver to send a batch of Raft messages (a frame) to the server `to`.
+
+    The receiving driver must pass `data` to `Groups.receive`. Delivery does not have to be
+    reliable.
+    """
 
     to: str
     data: bytes
@@ -60,7 +64,8 @@ class GroupOutput:
 class UnknownGroup:
     """A message from the server `source` was dropped, because `Groups` has no such group.
 
-    A leader retransmits its messages, so add the group now if this server should join the group.
+    If this server should be a member of the group, call `Groups.add`. The dropped message does no
+    harm, because a leader retransmits its messages.
     """
 
     group: str
@@ -113,7 +118,9 @@ class _Group(Generic[_M]):
 
     Attributes:
         due: The group's current deadline in the timer heap, or None if it has no deadline.
-        activity: The leader's term, last index and read count at `active_at`; None if unknown.
+        activity: The leader's term, last log index and read count, as last observed; None if they
+            have not been observed since the group was added or quiesced. A change in these values
+            shows that the group is not idle.
     """
 
     __slots__ = ("active_at", "activity", "due", "machine", "name", "raft")
@@ -134,8 +141,9 @@ class Groups(Generic[_M]):
         idle_timeout: A leader quiesces its group (stops its heartbeats) after this many seconds
             without proposals or reads. None disables quiescence.
         grain: Timeouts are rounded up to multiples of this many seconds, so that the heartbeats of
-            many groups share a frame. Use a fraction of the heartbeat interval.
-        frame_size_max: The maximum size of a frame. A larger message is sent in a separate frame.
+            many groups are sent in one batch (a frame). Use a fraction of the heartbeat interval.
+        frame_size_max: The maximum size of a frame in bytes. A message that exceeds the limit is
+            sent alone in one oversized frame.
     """
 
     def __init__(
@@ -184,10 +192,11 @@ class Groups(Generic[_M]):
         return group in self._groups
 
     def __getitem__(self, group: str) -> _M:
-        """Return a group's state machine for queries and requests, and schedule it for polling.
+        """Return a group's state machine, and mark the group to be polled by the next `poll`.
 
         Look up the state machine for each request instead of storing a reference, because `Groups`
-        does not notice an input that bypasses this method. Never call the state machine's `poll`.
+        does not poll a state machine that was called through a stored reference. Never call the
+        state machine's `poll`.
         """
         return self._touch(self._groups[group])
 
@@ -250,7 +259,11 @@ class Groups(Generic[_M]):
     # --- outputs
 
     def poll(self) -> Output | None:
-        """Return the next output, or None. Frames and writes come after all other outputs."""
+        """Return the next output, or None if there is no output.
+
+        The groups' messages and disk writes are returned as `SendFrame` and `PersistGroups` only
+        after the other outputs of all groups have been returned.
+        """
         if self._outputs:
             return self._outputs.popleft()
         while self._unpolled:
@@ -270,9 +283,9 @@ class Groups(Generic[_M]):
         return self._outputs.popleft() if self._outputs else None
 
     def _combine(self) -> None:
-        """Queue the collected messages as frames, and then the collected writes as one output.
+        """Queue the groups' messages as `SendFrame`s, then their writes as one `PersistGroups`.
 
-        The frames come first, so that the peers can write to disk while this server does.
+        The frames come first, so that the peers and this server write to their disks in parallel.
         """
         for to, messages in self._messages.items():
             frames = encode_batches(messages, self._frame_size_max)
@@ -289,7 +302,7 @@ class Groups(Generic[_M]):
     # --- time
 
     def next_timeout(self) -> float | None:
-        """Return the time at which `handle_timeout` is due, or None if all groups are quiescent."""
+        """Return the time at which `handle_timeout` is due, or None if no group has a timer."""
         for group in self._unarmed.values():
             due = group.machine.next_timeout()
             if due is not None:
@@ -349,7 +362,7 @@ class Groups(Generic[_M]):
         self._outputs.extend(unknown.values())
 
     def persisted(self, seq: int, now: float) -> None:
-        """Report that everything up to `PersistGroups(seq)` is durable.
+        """Report that every `PersistGroups` write up to and including number `seq` is durable.
 
         Raises:
             UnknownSequence: `poll` has not returned a `PersistGroups` with this `seq`.
@@ -367,12 +380,12 @@ class Groups(Generic[_M]):
     def unreachable(self, peer: str, now: float) -> None:
         """Report to all groups that `peer` is down.
 
-        Groups whose leader was `peer` then elect a new leader. Leaders no longer wait for `peer` to
-        catch up before they quiesce their groups.
+        Each group whose leader was `peer` elects a new leader. In the groups that this server
+        leads, quiescing no longer waits for `peer` to catch up.
 
         Quiescent groups send no heartbeats, so they detect a failure only through this call. Any
-        later frame from `peer`, even a delayed frame, cancels the report. Repeat the report while
-        the server stays down; a repeated report is cheap.
+        later frame from `peer`, even a delayed frame, marks `peer` as reachable again. Repeat the
+        report while the server stays down; a repeated report is cheap.
         """
         check_id(peer)
         now = self._clock(now)
