@@ -1,4 +1,4 @@
-"""The counters of one server, for a metrics exporter. They never decrease."""
+"""The counters of one server, for a metrics exporter. The counters never decrease."""
 
 from __future__ import annotations
 
@@ -18,10 +18,11 @@ class Stats:
         truncated: Entries removed because they conflicted with a leader's log.
         snapshots_sent: Snapshot transfers to followers that were started.
         snapshots_installed: Snapshots received and installed.
-        reads: Reads that succeeded.
-        reads_failed: Reads that failed.
-        gated_dropped: Messages dropped because too many were waiting for a disk write.
-        rejected: Messages that were rejected, by reason.
+        reads: Linearizable read requests that succeeded.
+        reads_failed: Linearizable read requests that failed.
+        gated_dropped: Outgoing messages that were dropped because too many messages were already
+            waiting for a disk write to finish.
+        rejected: The number of received messages that this server rejected, keyed by reason.
     """
 
     elections: int = 0

@@ -21,7 +21,7 @@ class PeerStatus:
     """A leader's view of one other member.
 
     Attributes:
-        id: The member.
+        id: The member's server ID.
         match: The last index up to which the member's durable log matches the leader's.
         next: Index of the next entry to send.
         state: The replication state: probe, replicate or snapshot.
@@ -30,8 +30,9 @@ class PeerStatus:
         silent_for: Seconds since the member's last response.
         is_learner: Whether the member is a learner.
         waiting_for: Why replication to the member is paused; "" if it is not paused.
-        regressed: Whether the member lost acknowledged entries and does not vote.
-        priority: The priority that the member reported.
+        regressed: Whether the member has lost log entries that it had acknowledged, and therefore
+            does not vote.
+        priority: The election priority (`Config.priority`) that the member reported.
     """
 
     id: str
@@ -49,24 +50,27 @@ class PeerStatus:
 
 @frozen
 class Status:
-    """One server's state, as a value.
+    """An immutable copy of one Raft server's state at one moment.
 
     Attributes:
-        id: The server.
+        id: The server's ID.
         role: Follower, pre-candidate, candidate or leader.
         term: The current term.
         voted_for: The candidate that the server voted for in `term`, or None.
         leader: The leader, or None if the leader is unknown.
         commit_index: The highest index that is known to be committed.
-        applied_index: The last index that `poll` has returned to the application.
+        applied_index: The index of the last committed entry that `poll` has returned for the
+            application to apply.
         durable_index: The last index that is durable on this server.
         first_index: Index of the first entry in memory.
         last_index: Index of the last entry.
         snapshot_index: Last index that the last snapshot covers; 0 if there is no snapshot.
         configuration: The current configuration.
         configuration_index: Index of the entry that contains `configuration`.
-        regressed: Whether the server lost entries and may not vote.
-        quiescent: Whether the group has stopped its heartbeats and timers.
+        regressed: Whether the server has lost log entries that it had acknowledged, and therefore
+            must not vote.
+        quiescent: Whether the server has stopped its heartbeats and timers because the Raft group
+            is idle.
         transferee: The server that leadership is being transferred to, or None.
         peers: The other members, sorted by ID; empty unless the server is the leader.
     """

@@ -28,11 +28,11 @@ class HardState:
         term: The current term.
         voted_for: The candidate that the server voted for in `term`, or None.
         commit: An index known to be committed. The value may be lower than the server's actual
-            commit index. It is never lower than the commit index that the server had when it last
-            wrote entries. That lower bound is needed because a server with a configuration entry in
-            its log must know that the preceding configuration is committed
+            commit index. The value is never lower than the commit index that the server had when it
+            last wrote entries. That lower bound is needed because a server with a configuration
+            entry in its log must know that the preceding configuration is committed
             (`raft.server.applying`).
-        regressed: Whether the server lost entries that it had acknowledged. Such a server may not
+        regressed: Whether the server lost entries that it had acknowledged. Such a server must not
             vote until it has been demoted or removed, and then made a voter again.
     """
 
@@ -52,11 +52,11 @@ _REFERENCE: Final = re.compile(
 
 @frozen
 class SnapshotFile:
-    """A streamed snapshot's data, which is in a file that the storage manages.
+    """Describes the file that holds a streamed snapshot's data; the storage manages the file.
 
     Attributes:
         name: Identifies the file: up to 100 letters, digits, hyphens and underscores.
-        size: The size of the data.
+        size: The size of the data, in bytes.
         checksum: The CRC-32 of the data.
     """
 
@@ -73,7 +73,7 @@ class SnapshotFile:
             )
 
     def reference(self) -> bytes:
-        """Return the reference to this file that is stored in `Snapshot.data`."""
+        """Return this file's name, size and checksum, encoded for use as `Snapshot.data`."""
         numbers = _REFERENCE_NUMBERS.pack(self.size, self.checksum)
         return _REFERENCE_PREFIX + numbers + self.name.encode()
 
@@ -93,7 +93,7 @@ class SnapshotChunk:
 
     Attributes:
         name: The file's name, as in `SnapshotFile.name`.
-        offset: The file's size before this chunk; 0 creates the file.
+        offset: The chunk's byte offset in the file. A chunk with offset 0 creates the file.
         data: The bytes to append.
     """
 
@@ -122,7 +122,7 @@ class Snapshot:
         index: Last index that the snapshot covers.
         term: Term of the entry at `index`.
         configuration: The configuration as of `index`.
-        configuration_index: Index of the entry with that configuration; at most `index`.
+        configuration_index: Index of the log entry that contains `configuration`; at most `index`.
         data: The application's state. In a streamed snapshot, `data` is a short reference to
             `file`, and the storage saves that reference like ordinary snapshot data.
     """
@@ -140,7 +140,7 @@ class Snapshot:
 
     @property
     def size(self) -> int:
-        """The size of the application's state, streamed or not."""
+        """The size in bytes of the application's state, whether it is in `data` or in a file."""
         file = self.file
         return len(self.data) if file is None else file.size
 
@@ -148,8 +148,8 @@ class Snapshot:
 def for_application(snapshot: Snapshot) -> Snapshot:
     """Return `snapshot` in the form that is delivered to the application.
 
-    In a streamed snapshot, `data` is only a file reference. The result then wraps `data` so that
-    `bytes(data)` raises an exception. Any other snapshot is returned unchanged.
+    In a streamed snapshot, `data` is only a file reference. For such a snapshot, the result is a
+    copy in which `bytes(data)` raises an exception. Any other snapshot is returned unchanged.
     """
     return (
         snapshot if snapshot.file is None else evolve(snapshot, data=_NotTheState(snapshot.data[:]))
@@ -158,7 +158,7 @@ def for_application(snapshot: Snapshot) -> Snapshot:
 
 @frozen(kw_only=True)
 class Stored:
-    """The state that is read from disk when a server starts; a new server has none.
+    """The state that is read from disk when a server starts; empty for a new server.
 
     The state is the combined result of all durable `Persist`s: the last hard state, the last
     snapshot, and the entries. The entries of a later `Persist` replace all existing entries at or

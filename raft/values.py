@@ -1,7 +1,7 @@
 """A base class for frequently created value objects, which have handwritten constructors.
 
 A handwritten constructor is five times faster when mypyc compiles it. mypyc cannot compile a
-constructor that attrs generates. All other values are attrs classes.
+constructor that attrs generates. The package's other value classes use attrs.
 """
 
 from __future__ import annotations

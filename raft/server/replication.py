@@ -3,8 +3,9 @@
 This module holds the followers' progress, builds their messages and applies the commit rule.
 
 Messages are built lazily. The output queue holds one placeholder (an "intent") for each follower
-with pending updates. When the driver polls the placeholder, all of that follower's updates are
-batched. A thousand proposals between two polls therefore become one message per follower.
+that is due to receive entries, a commit index or a heartbeat. The follower's message is built only
+when the driver calls `poll` and the placeholder reaches the front of the queue. A thousand
+proposals between two polls therefore become one message per follower.
 
 Source: Raft paper 5.3, 5.4.2 and figure 2 (rules for leaders); dissertation 10.2.1; etcd-io/raft
 raft.go for the handling of each response.
@@ -38,21 +39,24 @@ from raft.stored import SnapshotFile
 
 
 def _window(config: Config) -> tuple[int, int, int]:
-    """Return the limits on messages and bytes in flight to one follower."""
+    """Return the flow control limits for one follower.
+
+    The limits are the number of messages in flight, the bytes in flight, and the bytes per message.
+    """
     return config.inflight_messages_max, config.inflight_size_max, config.append_size_max
 
 
 class Replication:
-    """Replicates the leader's log to the followers; one object per leadership.
+    """Replicates the leader's log to the followers; one object per term as leader.
 
     Args:
         core: The state that all components share.
         durability: Tracks how much of the local log is durable.
-        applying: Notified of the commit index.
+        applying: Receives each new commit index, and delivers the committed entries.
         transfer: Tracks a pending leadership transfer.
 
     Attributes:
-        peers: The progress of every other member, sorted by ID.
+        peers: The replication progress of every other cluster member, by server ID in sorted order.
     """
 
     def __init__(
@@ -77,7 +81,11 @@ class Replication:
     # --- members
 
     def update_members(self, next_index: int) -> None:
-        """Update `peers` to match the current configuration, and notify removed members."""
+        """Update `peers` to match the current cluster configuration.
+
+        Replication to a new member starts at `next_index`. A removed member is sent a final
+        heartbeat once its log contains the configuration entry that removes the member.
+        """
         core = self._core
         configuration, before = core.configuration, self.peers
         self.peers = {}
@@ -99,7 +107,7 @@ class Replication:
             self._say_goodbye(peer, peer.match)
 
     def stop(self) -> None:
-        """Stop sending, because the leadership has ended."""
+        """Stop sending to all followers, because this server is no longer the leader."""
         for peer in self.peers.values():
             peer.gone = True
 
@@ -119,24 +127,28 @@ class Replication:
         return quorum_reached(matches)
 
     def quorum_round(self) -> int:
-        """Return the latest round of heartbeats that a quorum has acknowledged."""
+        """Return the number of the latest heartbeat round that a quorum has acknowledged."""
         rounds = [peer.round for peer in self._voters]
         if self._outgoing:
             return quorum_reached(rounds, [peer.round for peer in self._outgoing])
         return quorum_reached(rounds)
 
     def quorum_heard_at(self) -> float:
-        """Return the time of the last contact with a quorum, in seconds."""
+        """Return the latest time at or after which a quorum of voters has responded.
+
+        The time is in seconds on the driver's clock. The leader counts as having responded just
+        now.
+        """
         heard_at = quorum_reached(
             [peer.heard_at for peer in self._voters], [peer.heard_at for peer in self._outgoing]
         )
         return min(heard_at, self._core.now)
 
     def try_commit(self) -> None:
-        """Commit up to the last entry that a quorum has, if its term is current (paper 5.4.2).
+        """Commit up to the last entry that a quorum has stored, if that entry is from this term.
 
-        Entries of earlier terms are committed indirectly, never by counting replicas: another
-        leader could still replace them (figure 8).
+        Entries of earlier terms are committed indirectly, never by counting replicas, because
+        another leader could still replace such entries (Raft paper 5.4.2 and figure 8).
         """
         core = self._core
         index = self.committed_index()
@@ -147,10 +159,10 @@ class Replication:
                     self.nudge(peer)
 
     def on_persisted(self) -> None:
-        """Try to commit, because more of the leader's own entries are durable.
+        """Try to advance the commit index after the leader has persisted more of its own log.
 
-        With several voters, every quorum includes a follower. Nothing can be committed then unless
-        a follower has acknowledged an uncommitted entry.
+        With several voters, every quorum includes a follower. The attempt is therefore skipped
+        unless the leader is the only voter, or a follower has acknowledged an uncommitted entry.
         """
         commit, may_commit = self._core.commit, len(self._voters) == 1
         for peer in self.peers.values():
@@ -162,13 +174,17 @@ class Replication:
     # --- sending
 
     def nudge(self, peer: Progress) -> None:
-        """Queue one message with all pending updates for a follower."""
+        """Schedule a message to the follower `peer`, unless one is already scheduled.
+
+        The message is built when the driver polls, and carries the entries, commit index or
+        heartbeat that the follower needs at that time.
+        """
         if not peer.queued:
             peer.queued = True
             self._core.outputs.append(peer.intent)
 
     def nudge_all(self) -> None:
-        """Queue a message with the pending updates for every follower."""
+        """Schedule a message to every follower for which none is scheduled yet; see `nudge`."""
         outputs = self._core.outputs
         for peer in self.peers.values():
             if not peer.queued:
@@ -211,7 +227,11 @@ class Replication:
     def _chunk_output(
         self, peer: Progress, message: InstallSnapshot
     ) -> SendMessage | SnapshotChunkRequested:
-        """Return the output that sends `message`, or that requests its chunk from a file."""
+        """Return the output for one chunk of a snapshot.
+
+        The output is a `SendMessage` if the snapshot is in memory. If the snapshot is in a file,
+        the output is a `SnapshotChunkRequested`, which requests that the driver read the chunk.
+        """
         if peer.sending.file is not None:
             size = peer.sending.sent - message.offset
             return SnapshotChunkRequested(peer.sending.file, message.offset, size, message)
@@ -219,7 +239,11 @@ class Replication:
         return SendMessage(message)
 
     def flush(self, peer: Progress) -> None:
-        """Queue all entries that a follower lacks, as far as the in-flight window allows."""
+        """Build and queue messages with all entries that were not yet sent to a follower.
+
+        Sending stops at the limits on messages and bytes in flight. Nothing is sent unless the
+        follower is in the REPLICATE state.
+        """
         while peer.state is REPLICATE and peer.next <= self._core.log.last_index:
             message = self._next_entries(peer)
             if message is None:
@@ -239,7 +263,11 @@ class Replication:
         )
 
     def _next_entries(self, peer: Progress) -> AppendEntries | InstallSnapshot | None:
-        """Return the next message in REPLICATE, or None if there is nothing that may be sent."""
+        """Return the next message for a follower in the REPLICATE (pipelining) state.
+
+        The result is None if there are no new entries or the in-flight limits are reached, unless
+        an empty `AppendEntries` is due to detect lost messages.
+        """
         log, config = self._core.log, self._core.config
         first, last = peer.next, log.last_index
         if (
@@ -275,7 +303,7 @@ class Replication:
         return self._append_message(peer, entries)
 
     def _next_batch(self, peer: Progress) -> Entries:
-        """Return the follower's next entries: as many as fit one message, and at least one."""
+        """Return as many entries from `peer.next` on as fit in one message, but at least one."""
         core = self._core
         log, size_max = core.log, core.config.append_size_max
         entries = log.entries_within(
@@ -308,10 +336,10 @@ class Replication:
     def keep_for_followers(self, base: int) -> int:
         """Return the index up to which the log may be compacted, at most `base`.
 
-        A follower that received a snapshot needs the entries after it until it has caught up. Those
-        entries are kept while the follower is responsive, up to `Config.trailing_size_max`. Without
-        those entries, the follower would need another snapshot as soon as it had installed the
-        previous one.
+        A follower that was sent a snapshot needs the log entries after the snapshot's index in
+        order to catch up. Those entries are kept while the follower is responsive, up to a total of
+        `Config.trailing_size_max` bytes. Without those entries, the follower would need another
+        snapshot as soon as it had installed the previous one.
         """
         core, needed = self._core, base
         assert core.snapshot is not None
@@ -329,7 +357,11 @@ class Replication:
         return core.log.base_within(needed, base, core.config.trailing_size_max)
 
     def _begin_snapshot(self, peer: Progress) -> InstallSnapshot | None:
-        """Send the snapshot to a recently active follower whose next entry is compacted."""
+        """Start a snapshot transfer to a follower whose next entry has been compacted.
+
+        Return the first chunk's message. If the follower has not responded within the election
+        timeout, start no transfer and return None.
+        """
         core, snapshot = self._core, self._core.snapshot
         assert snapshot is not None
         if core.now - peer.heard_at >= core.config.election_timeout:
@@ -364,7 +396,10 @@ class Replication:
             self.nudge(peer)
 
     def snapshot_failed(self, follower: str) -> None:
-        """Stop sending a snapshot; restart when the follower responds to a heartbeat."""
+        """Abort the snapshot transfer to `follower`, if there is one.
+
+        Replication to the follower is paused until the follower responds to a heartbeat.
+        """
         peer = self.peers.get(follower)
         if peer is not None and peer.state is SNAPSHOT:
             peer.probe()
@@ -373,7 +408,11 @@ class Replication:
     # --- responses
 
     def on_append_response(self, message: AppendEntriesResponse) -> None:
-        """Record a follower's progress or, after a rejection, probe at an earlier index."""
+        """Handle a follower's response to `AppendEntries`.
+
+        A success advances the follower's match index, and possibly the commit index. After a
+        rejection, the leader retries at an earlier log index.
+        """
         core, peer = self._core, self.peers.get(message.source) or self.peer_of(message)
         if peer is None:
             return
@@ -400,15 +439,20 @@ class Replication:
             self.hand_over(peer)
 
     def hand_over(self, transferee: Progress) -> None:
-        """Ask the transferee, which has all entries, to campaign immediately."""
+        """Send `TimeoutNow` to the target of a leadership transfer, whose log must be up to date.
+
+        The message makes the target start an election immediately.
+        """
         core = self._core
         core.send(TimeoutNow(transferee.id, core.id, core.term, transferee.match))
 
     def _leave_state(self, peer: Progress, index: int) -> None:
-        """Enter REPLICATE if the follower accepted the probe or needs no more snapshot chunks.
+        """Move a follower from the PROBE or SNAPSHOT state to REPLICATE, if the follower is ready.
 
-        The follower needs no more chunks if the leader's log has the entries after `peer.match`, or
-        if the follower has the whole snapshot. The leader then sends entries or a newer snapshot.
+        A follower in PROBE is ready if `index`, which the follower has just acknowledged, is its
+        match index. A follower in SNAPSHOT is ready if the leader's log contains the entries after
+        `peer.match`, or if the follower has installed the snapshot. If the entries after the
+        installed snapshot have been compacted, the leader next sends a newer snapshot.
         """
         base = self._core.log.base_index
         if peer.state is PROBE:
@@ -422,8 +466,8 @@ class Replication:
     ) -> Progress | None:
         """Return the `Progress` of a response's sender, or None if the sender is not a member.
 
-        A response from a non-member is rejected, unless the sender was just removed and has not yet
-        been notified of its removal.
+        A response from a non-member is reported as a rejected message, unless the sender was just
+        removed from the cluster and has not yet been notified of its removal.
         """
         peer = self.peers.get(message.source)
         if peer is None:
@@ -436,9 +480,11 @@ class Replication:
         return peer
 
     def _say_goodbye(self, peer: Progress, match: int) -> None:
-        """Send the commit index to a removed member once it has the entry that removes it.
+        """Send a final heartbeat with the commit index to a member that was removed.
 
-        The member then applies its removal and does not campaign.
+        The heartbeat is sent only if the member's log is known to contain the configuration entry
+        that removes the member; `match` is the member's latest match index. The heartbeat lets the
+        member apply that entry, so that the member does not start elections.
         """
         peer.match = max(peer.match, match)
         if peer.match >= self._core.configuration_index:
@@ -446,7 +492,7 @@ class Replication:
             self._core.send(self.heartbeat(peer, 0))
 
     def _on_rejection(self, peer: Progress, message: AppendEntriesResponse) -> None:
-        """Probe at an earlier index for the point where the logs match."""
+        """Handle a rejected `AppendEntries` by lowering the follower's next index and retrying."""
         log = self._core.log
         if message.regressed:
             peer.regressed(message.index)
@@ -460,7 +506,10 @@ class Replication:
             self.nudge(peer)
 
     def set_regressed(self, peer: Progress, *, is_regressed: bool) -> None:
-        """Set `peer.is_regressed`, and emit `FollowerRegressed` if the flag was false before."""
+        """Record whether a follower has lost log entries that it had acknowledged.
+
+        `FollowerRegressed` is emitted when `peer.is_regressed` changes from false to true.
+        """
         if is_regressed and not peer.is_regressed:
             self._core.emit(FollowerRegressed(peer.id))
         peer.is_regressed = is_regressed
@@ -481,7 +530,10 @@ class Replication:
             peer.replicate()  # The follower responds again, and its log is known to match.
 
     def on_reload(self, before: Config) -> None:
-        """Apply new limits, and probe the followers whose in-flight data exceeds them."""
+        """Apply the flow control limits of a reloaded `Config`; `before` is the old `Config`.
+
+        A follower whose messages in flight exceed the new limits returns to the PROBE state.
+        """
         config = self._core.config
         if _window(config) != _window(before):
             for peer in self.peers.values():
@@ -493,7 +545,7 @@ class Replication:
         self.nudge_all()
 
     def unreachable(self, follower: str) -> None:
-        """Probe a follower, because the messages in flight to it may be lost."""
+        """Move an unreachable follower from REPLICATE to PROBE, because messages may be lost."""
         peer = self.peers.get(follower)
         if peer is not None and peer.state is REPLICATE:
             peer.probe()

@@ -54,7 +54,7 @@ def restore(core: Core, stored: Stored) -> LogRegression | None:
 
 
 def _committed_cluster_id(core: Core) -> str:
-    """Return the cluster ID of any committed configuration, or "" if none has an ID.
+    """Return the cluster ID from the first committed configuration that has one, or "".
 
     The latest configuration may lack the ID, if a server that does not support cluster IDs
     replicated that configuration.
@@ -109,7 +109,7 @@ def _check_snapshot(snapshot: Snapshot, term: int) -> None:
 
 
 def _restore_log(core: Core, entries: Entries, snapshot: Snapshot | None) -> None:
-    """Load the entries, which follow or overlap the snapshot."""
+    """Build `core.log` from the stored entries, which follow or overlap the stored snapshot."""
     covered, term = (snapshot.index, snapshot.term) if snapshot is not None else (0, 0)
     first, last = entries.first_index, entries.last_index
     if entries and first > covered + 1:

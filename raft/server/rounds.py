@@ -1,13 +1,15 @@
 """Heartbeat rounds, which confirm leadership for reads and leases.
 
-This module numbers the rounds of a term, records when each was sent, and holds the lease.
+In one round, the leader sends a heartbeat to every follower. This module numbers the rounds of a
+term, records when each round began, and tracks the leader's read lease.
 
 Each heartbeat carries its round number, and each response echoes that number. A response therefore
-proves that its sender followed this leader at some time after the round began. A quorum of
-responses confirms the reads that began before the round, and grants a lease from the round's start.
+proves that its sender followed this leader at some time after the round began. Responses from a
+quorum confirm leadership for the reads that began before the round, and give the leader a lease
+that is measured from the round's start.
 
-Source: Raft dissertation 6.4 and 6.4.1. Deviation: as in the dissertation, a lease starts when the
-round is sent. In etcd-io/raft, the lease starts when the round is acknowledged.
+Source: Raft dissertation 6.4 and 6.4.1. As in the dissertation, a lease starts when the round
+begins. In etcd-io/raft, the lease starts when the round is acknowledged.
 """
 
 from __future__ import annotations
@@ -18,17 +20,18 @@ from collections.abc import Callable
 from raft.server.core import Core
 from raft.server.replication import Replication
 
-#: Number of rounds whose start time is stored; responses to older rounds do not extend a lease.
+#: Maximum number of unacknowledged heartbeat rounds whose start time is stored. Responses to older
+#: rounds do not extend the leader's lease.
 _ROUNDS_MAX = 256
 
 
 class Rounds:
-    """The rounds of one leadership.
+    """The heartbeat rounds and the read lease of one leader in one term.
 
     Args:
         core: The state that all components share.
         replication: Sends the heartbeats to the followers.
-        confirmed: Called with the latest round that a quorum acknowledged.
+        confirmed: Called with the number of the latest round that a quorum has acknowledged.
 
     Attributes:
         latest: Number of the round that began last; the first is 1.
@@ -49,8 +52,8 @@ class Rounds:
     def begin(self) -> int:
         """Queue a heartbeat for every follower; return the round number.
 
-        If no heartbeat of the latest round has been polled yet, that round is reused, because all
-        of its heartbeats will be sent after this call.
+        If the driver has not yet taken any heartbeat of the latest round from `poll`, that round is
+        reused, because all of its heartbeats will be sent after this call.
         """
         if not self._is_open():
             self.latest += 1
@@ -63,7 +66,7 @@ class Rounds:
         return self.latest
 
     def _is_open(self) -> bool:
-        """Return whether no heartbeat of the latest round was polled yet."""
+        """Return whether all heartbeats of the latest round are still waiting to be sent."""
         peers, latest = self._replication.peers, self.latest
         for peer in peers.values():  # Hot path: `all` would create a generator.
             if peer.round_due != latest:
@@ -71,7 +74,7 @@ class Rounds:
         return latest > 0 and bool(peers)
 
     def confirm(self) -> None:
-        """Record the latest round that a quorum acknowledged, and extend the lease."""
+        """Extend the lease and call `confirmed`, for the latest round acknowledged by a quorum."""
         confirmed = min(self._replication.quorum_round(), self.latest)
         times = self._times
         while times and times[0][0] <= confirmed:
@@ -79,7 +82,7 @@ class Rounds:
         self._confirmed(confirmed)
 
     def answered(self) -> None:
-        """Check, after a response, whether a quorum has now acknowledged a round."""
+        """Call `confirm` after a heartbeat response, if any round still lacks a quorum."""
         if self._times:
             self.confirm()
 

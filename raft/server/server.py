@@ -1,7 +1,9 @@
-"""The components of one server and their interaction: the paper's rules for servers.
+"""The class that combines the components of one Raft server.
 
-This module connects the components, compares terms, dispatches messages and wakes a quiescent
-group. The other modules of `raft.server` implement the rules; `raft.raft` has the public API.
+This module compares the term of each message with the current term, and dispatches the message to a
+component. The module also wakes a quiescent Raft group, which is an idle group that has stopped its
+heartbeats and timers. The other modules of `raft.server` implement elections, replication and
+reads; `raft.raft` has the public API.
 
 Source: Raft paper figure 2 ("rules for servers") and 5.1; etcd-io/raft raft.go Step.
 """
@@ -57,9 +59,10 @@ from raft.stored import SnapshotFile, Stored
 
 FOLLOWER: Final = Role.FOLLOWER
 
-#: Client requests that a follower forwards. The term rules do not apply to them.
+#: Client requests that a follower forwards to the leader. These messages are handled regardless of
+#: their term.
 _TERMLESS = frozenset((Propose, ReadIndex, TransferLeadership))
-#: Messages that only the leader of their term sends.
+#: Message types whose sender is always the leader of the message's term.
 _FROM_LEADERS = frozenset((AppendEntries, Heartbeat, InstallSnapshot))
 
 
@@ -68,12 +71,12 @@ class Server:
 
     Attributes:
         core: The state that all components share.
-        durability: The writes, and the messages that wait for them.
+        durability: Tracks disk writes, and holds back the messages that depend on those writes.
         applying: Delivers committed entries to the application.
-        elections: Timers, campaigns and votes.
+        elections: Runs the election timer, starts elections and responds to vote requests.
         leader: The leader state if this server is the leader, otherwise None.
-        reads: The pending reads.
-        forwarding: The pending forwarded proposals.
+        reads: Tracks the pending linearizable read requests.
+        forwarding: Forwards proposals from a follower to the leader, and tracks their outcomes.
         transfer: Tracks a pending leadership transfer.
         retention: Decides when snapshot files may be deleted.
     """
@@ -143,10 +146,10 @@ class Server:
             self.forwarding.handle_timeout()
 
     def persisted(self, seq: Any, now: Time) -> None:
-        """Resume the work that was waiting for a write.
+        """Record that all writes up to `seq` are durable, and resume the work that needed them.
 
         Raises:
-            UnknownSequence: `seq` was never returned by `poll`.
+            UnknownSequence: `poll` has never returned a `Persist` with the sequence number `seq`.
         """
         core, durability = self.core, self.durability
         snapshot = durability.confirm(seq, now)
@@ -160,7 +163,7 @@ class Server:
             self.applying.apply()
 
     def collect_files(self) -> None:
-        """Delete the snapshot files that are no longer needed."""
+        """Request that the driver delete the snapshot files that are no longer needed."""
         sending: list[SnapshotFile | None] = []
         if self.leader is not None:
             replication = self.leader.replication
@@ -168,7 +171,7 @@ class Server:
         self.retention.collect([file.name for file in sending if file is not None])
 
     def reload(self, config: Config) -> None:
-        """Replace the `Config`."""
+        """Replace this server's `Config` without a restart."""
         core = self.core
         before, core.config = core.config, config
         self.elections.on_reload(before)
@@ -214,9 +217,9 @@ class Server:
 
         The caller has found that the message's cluster ID differs from this server's cluster ID.
 
-        A message without an ID is accepted, because its sender may not know the ID yet, or may not
-        support IDs. A server with an empty log and no cluster ID joins the cluster of the first
-        leader that contacts it.
+        A message without a cluster ID is accepted, because its sender may not know the cluster ID
+        yet, or may not support cluster IDs. A server with an empty log and no cluster ID adopts the
+        cluster ID of the first leader that contacts the server.
         """
         core = self.core
         if core.cluster_id:
@@ -226,11 +229,11 @@ class Server:
         return False
 
     def _is_removed(self, server: str) -> bool:
-        """Return whether a server was removed and can never be a member again."""
+        """Return whether `server` was removed from the cluster and its ID may not be reused."""
         return server in self.core.configuration.removed and not self.core.config.reuse_ids
 
     def _turn_away(self, message: Message) -> None:
-        """Reject a removed server's message, so that the message cannot raise the term.
+        """Reject a removed server's message, so that it cannot increase this server's term.
 
         A vote or pre-vote request is denied with `Refusal.NOT_A_MEMBER`.
         """
@@ -244,15 +247,19 @@ class Server:
     def step(self, message: Message) -> None:
         """Handle a message that this server sent to itself, if the message's term is current.
 
-        The term is always current, because a new term drops the messages that wait for the disk.
-        The check remains because it is cheap, and because a vote counted in another term could
-        elect two leaders.
+        The message's term should always be current, because a term change discards all messages
+        that are waiting for a disk write. The check remains because it is cheap, and because a vote
+        counted in another term could elect two leaders.
         """
         if self.admit(message):  # pragma: no branch  # see above
             HANDLERS[type(message)](self, message)
 
     def admit(self, message: Message) -> bool:  # noqa: PLR0911  # a return for each rule
-        """Apply the term rules of paper 5.1 to `message`; return whether to handle the message."""
+        """Compare the message's term with the current term; return whether to handle the message.
+
+        A message with an earlier term is not handled, and a later term normally makes this server a
+        follower (Raft paper 5.1). Forwarded client requests are handled regardless of their term.
+        """
         core, term, kind = self.core, message.term, type(message)
         if term == core.term > 0:
             return True
@@ -280,8 +287,8 @@ class Server:
     def _answer_from_the_past(self, message: Message) -> None:
         """Send the current term to a stale leader or candidate; ignore other stale messages.
 
-        Without this response, a leader with an earlier term could never replicate to this server
-        (etcd issue 8501).
+        The response makes a stale leader step down. Without the response, a server whose term is
+        ahead of the leader's term might never rejoin the cluster (etcd issue 8501).
         """
         core = self.core
         if isinstance(message, (RequestVote, RequestPreVote)):
@@ -311,7 +318,7 @@ class Server:
                 self._on_gap_filled()
 
     def _on_gap_filled(self) -> None:
-        """Handle the buffered messages whose preceding entries are now in the log."""
+        """Handle the buffered out-of-order messages whose preceding entries are now in the log."""
         early = self._following.early
         while early.messages and (message := early.pop()) is not None:
             if isinstance(message, TimeoutNow):
@@ -379,7 +386,7 @@ class Server:
         self.reads.begin_leading(self.leader)
 
     def _end_leading(self) -> None:
-        """End the leadership, and record its proposals that have no outcome yet."""
+        """Discard the leader state, and keep tracking the proposals whose outcome is unknown."""
         leader = self.leader
         assert leader is not None
         assert not self.core.quiescent, (
@@ -391,7 +398,7 @@ class Server:
         self.collect_files()
 
     def step_down(self, cause: Cause) -> None:
-        """Become a follower without a leader, in the same term."""
+        """Become a follower that knows no leader, without changing the term."""
         core, leader = self.core, self.leader
         self.elections.become_follower(core.term, None, cause)
         if leader is not None and cause is Cause.DISK_STALLED:
@@ -403,7 +410,7 @@ class Server:
         self.reads.on_leader_changed()
 
     def _on_switched(self, previous: Configuration) -> None:
-        """Handle a configuration that has taken effect."""
+        """Handle a new cluster configuration, which has just replaced `previous`."""
         core, elections = self.core, self.elections
         core.down.intersection_update(core.configuration.members)
         if core.regressed and core.id not in core.configuration.all_voters:
@@ -437,7 +444,11 @@ class Server:
             self._receiving.on_applied()
 
     def unreachable(self, peer: str) -> None:
-        """Record that `peer` is down; leave quiescence if the leader or the quorum is lost."""
+        """Record that `peer` is unreachable.
+
+        A quiescent follower wakes if `peer` is its leader. A quiescent leader wakes if it can no
+        longer reach a quorum.
+        """
         core, leader = self.core, self.leader
         if peer != core.id and peer in core.configuration.members:
             core.down.add(peer)
@@ -449,7 +460,10 @@ class Server:
             self.wake()
 
     def reachable(self, peer: str) -> None:
-        """Record that a member is reachable; a quiescent leader wakes to replicate to it."""
+        """Record that `peer` is reachable.
+
+        If `peer` was recorded as unreachable, a quiescent leader wakes to replicate to `peer`.
+        """
         core = self.core
         if peer in core.down:
             core.down.remove(peer)
@@ -457,7 +471,7 @@ class Server:
                 self.wake_if_quiescent()
 
     def wake_if_quiescent(self) -> None:
-        """Wake the group if it is quiescent."""
+        """Resume heartbeats and timers if this server has stopped them because it was idle."""
         if self.core.quiescent:
             self.wake()
 
@@ -476,7 +490,10 @@ class Server:
         return type(message) is not AppendEntriesResponse or message.rejected
 
     def wake(self) -> None:
-        """Resume heartbeats and timers; a follower also wakes its leader."""
+        """Leave quiescence by resuming heartbeats and timers.
+
+        A follower also sends a heartbeat response to its leader, which wakes the leader.
+        """
         core = self.core
         core.quiescent = False
         core.emit(QuiescenceChanged(quiescent=False))
@@ -488,7 +505,8 @@ class Server:
         self._following.respond(core.leader, 0)
 
 
-#: The handler of each message type. It is defined outside the class because of a mypyc limitation.
+#: The handler of each message type. The table is defined outside `Server` because of a mypyc
+#: limitation.
 HANDLERS: Final[dict[type, Callable[[Any, Any], None]]] = {
     AppendEntries: Server._on_append,
     AppendEntriesResponse: Server._on_append_response,

@@ -1,12 +1,13 @@
 """Receiving a snapshot: collect its chunks, verify it, and replace the log with it.
 
 This module holds the chunks received so far; a crash or a different snapshot discards them. A
-streaming server keeps no chunks in memory. Such a server writes each chunk to a file and responds
-once the chunk is durable, which limits the leader to the speed of the disk.
+server whose storage streams snapshots does not collect the snapshot in memory. Such a server writes
+each chunk to a file and responds once the chunk is durable, so the leader sends no faster than the
+receiver's disk writes.
 
-Source: Raft paper section 7 and figure 13 (InstallSnapshot); etcd-io/raft raft.go restore.
-Deviation: a server accepts a snapshot whose configuration lacks this server, because the server may
-be about to be added.
+Source: Raft paper section 7 and figure 13 (InstallSnapshot); etcd-io/raft raft.go restore. Unlike
+in etcd, a server accepts a snapshot even if the server is not a member of the snapshot's
+configuration, because a later entry may add the server.
 """
 
 from __future__ import annotations
@@ -25,10 +26,10 @@ from raft.stored import Snapshot, SnapshotChunk, SnapshotFile
 
 
 class SnapshotReceiving:
-    """The snapshot that a leader is sending, if there is one.
+    """Receives a snapshot from the leader in chunks, and installs the complete snapshot.
 
     Attributes:
-        offset: Number of contiguous bytes received.
+        offset: Number of bytes received without a gap from the beginning of the snapshot.
     """
 
     def __init__(
@@ -116,7 +117,7 @@ class SnapshotReceiving:
             self._early = {at: later for at, later in early.items() if at > self.offset}
 
     def _store(self, chunk: bytes) -> None:
-        """Keep the next chunk in memory, or queue its write."""
+        """Keep the next chunk in memory or, if snapshots are streamed, queue a write to a file."""
         core = self._core
         self._checksum = crc32(chunk, self._checksum)
         if not core.streaming:
@@ -126,7 +127,7 @@ class SnapshotReceiving:
             self._durability.write_chunk(SnapshotChunk(self._file, self.offset, chunk))
 
     def _has_room(self) -> bool:
-        """Return whether another out-of-order chunk fits within the in-flight limit."""
+        """Return whether the buffer of out-of-order chunks is below its count and size limits."""
         config, early = self._core.config, self._early
         chunks, chunk_size = config.snapshot_chunks_max, config.snapshot_chunk_size
         return len(early) < max(chunks, config.inflight_messages_max) and (
@@ -185,7 +186,10 @@ class SnapshotReceiving:
         core.commit = snapshot.index
 
     def _answer(self, message: InstallSnapshot, offset: int, *, refused: bool = False) -> None:
-        """Respond with the number of bytes received."""
+        """Respond to the leader that `offset` bytes of the snapshot have been received.
+
+        If `refused` is true, the response rejects the whole snapshot.
+        """
         core = self._core
         response = InstallSnapshotResponse(
             message.source, core.id, core.term, message.index, offset, refused

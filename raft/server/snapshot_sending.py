@@ -47,11 +47,14 @@ class SnapshotSending:
         self.sent = 0
 
     def next_chunk(self, to: str, source: str, term: int) -> InstallSnapshot | None:
-        """Return the next chunk, or None while the window is full.
+        """Return the `InstallSnapshot` message with the next chunk.
 
-        The first chunk is sent alone, because the receiver may already have a prefix of the
-        snapshot from this leader or an earlier leader. For a snapshot in a file, the message has an
-        empty `chunk`, and the driver must read the data.
+        The result is None if all chunks have been sent, or if the maximum number of unacknowledged
+        chunks is in flight.
+
+        No further chunk is sent until the first chunk is acknowledged, because the receiver may
+        already have a prefix of the snapshot from this leader or an earlier leader. For a snapshot
+        in a file, the message has an empty `chunk`, and the driver must read the data.
         """
         config, snapshot = self._config, self._snapshot
         chunks = config.snapshot_chunks_max if self.acked else 1
@@ -80,7 +83,7 @@ class SnapshotSending:
         )
 
     def acknowledged(self, offset: int, now: float) -> bool:
-        """Record the receiver's offset; return whether there may be something to send.
+        """Record that the receiver has `offset` bytes; return whether a chunk may be due.
 
         An offset below `acked` means that the receiver lost data in a crash. An offset equal to
         `acked` means that the next chunk was lost. Reordered responses can resemble either case,
@@ -120,7 +123,7 @@ class SnapshotSending:
         return True
 
     def _rewind(self, offset: int) -> None:
-        """Restart the transfer at an offset."""
+        """Resume the transfer at byte `offset`, treating all later bytes as unsent."""
         self.acked = self.sent = offset
         self._begun = False
         self._stuck_at = None

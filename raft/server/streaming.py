@@ -2,9 +2,9 @@
 
 This module decides when a file may be deleted.
 
-A file is needed while it is the current snapshot, while it is being sent to a follower, and while
-the application may be restoring it. The deletion is requested no earlier than the `Persist` that
-stores the next snapshot, so the stored snapshot never refers to a deleted file.
+A file is needed while it holds the current snapshot, while it is being sent to a follower, and
+while the application may be restoring it. The deletion is requested no earlier than the `Persist`
+that stores the next snapshot, so the stored snapshot never refers to a deleted file.
 """
 
 from __future__ import annotations
@@ -30,7 +30,10 @@ class SnapshotRetention:
         self._restoring: dict[str, int] = {}
 
     def track(self, *, is_restoring: bool) -> None:
-        """Record the file of the current snapshot, if it has one."""
+        """Add the current snapshot's file to `files`, if the snapshot is stored in a file.
+
+        If `is_restoring` is true, the file is kept until the application has restored the snapshot.
+        """
         snapshot = self._core.snapshot
         file = None if snapshot is None else snapshot.file
         if snapshot is None or file is None:
@@ -41,11 +44,14 @@ class SnapshotRetention:
             self._restoring[file.name] = snapshot.index
 
     def restored(self, index: int) -> None:
-        """Record that the application's state has reached `index`."""
+        """Record that the application no longer needs the snapshots up to log index `index`."""
         self._restoring = {name: at for name, at in self._restoring.items() if at > index}
 
     def collect(self, sending: Collection[str]) -> None:
-        """Delete unneeded snapshot files; `sending` lists the files being sent to followers."""
+        """Request the deletion of unneeded snapshot files.
+
+        The files named in `sending` are being sent to followers, and are kept.
+        """
         snapshot = self._core.snapshot
         current = None if snapshot is None else snapshot.file
         for name in list(self.files):

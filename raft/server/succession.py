@@ -1,6 +1,7 @@
-"""When a leader steps down voluntarily: its disk stalls, or a follower has a higher priority.
+"""The two conditions under which a leader gives up leadership voluntarily.
 
-The leader checks both conditions at every heartbeat.
+At every heartbeat, the leader checks whether its disk has stalled, and whether a follower has a
+higher election priority.
 
 Source: sofa-jraft and TiKV for transfers by priority.
 """
@@ -13,12 +14,13 @@ from raft.server.core import Core
 from raft.server.durability import Durability
 from raft.server.progress import Progress
 
-#: Number of election timeouts for which a follower must keep up before it is made the leader.
+#: Number of election timeouts for which a follower with a higher priority must keep up with the
+#: leader's log before leadership is transferred to that follower.
 STABLE_TIMEOUTS = 3
-#: The time for which a follower must keep up doubles after each transfer attempt, up to this many
-#: election timeouts.
+#: Maximum wait before a priority-based leadership transfer, in election timeouts. The wait starts
+#: at `STABLE_TIMEOUTS` and doubles after each transfer attempt.
 _WAIT_TIMEOUTS_MAX = 96
-#: Minimum speed at which a working disk writes a snapshot, in bytes per second.
+#: Minimum speed, in bytes per second, at which a healthy disk is assumed to write a snapshot.
 SNAPSHOT_RATE_MIN = 10_000_000
 
 
@@ -26,8 +28,8 @@ class DiskWatch:
     """Detects that the leader's disk has stalled while the followers' disks still make progress.
 
     The disk is considered stalled only while there are committed entries that are not yet durable
-    on the leader. The followers can then elect a leader without this server. A cluster whose disks
-    are all slow keeps its leader.
+    on the leader. Such entries show that the followers form a quorum without this server, and so
+    can elect a new leader. A cluster whose disks are all slow keeps its leader.
     """
 
     def __init__(self, core: Core, durability: Durability) -> None:
@@ -41,7 +43,8 @@ class DiskWatch:
         """Return whether the leader's disk has stalled.
 
         The disk has stalled if it lacks committed entries and has finished no write for
-        `Config.disk_timeout`.
+        `Config.disk_timeout` seconds. While a snapshot is being written, the timeout is extended by
+        the time that the snapshot takes at `SNAPSHOT_RATE_MIN`.
         """
         core, durability = self._core, self._durability
         if durability.index >= core.commit:
@@ -65,7 +68,7 @@ class Preference:
         self._wait_timeouts = STABLE_TIMEOUTS
 
     def outranks(self, peer: Progress) -> bool:
-        """Return whether a follower should be the leader instead of this server."""
+        """Return whether `peer` has a higher priority than this server and may take over."""
         core = self._core
         return (
             peer.priority > core.config.priority

@@ -1,6 +1,7 @@
 """A pending leadership transfer, tracked until its outcome is known.
 
-The transfer outlives the leadership, because its outcome depends on which server is elected next.
+The transfer is still tracked after this server has stepped down, because the outcome depends on
+which server is elected next.
 
 Source: Raft dissertation 3.10.
 """
@@ -15,7 +16,7 @@ class Transfer:
     """The pending leadership transfer. There is at most one at a time.
 
     Attributes:
-        to: The transferee, or None.
+        to: The ID of the server that is to become the leader, or None if no transfer is pending.
     """
 
     def __init__(self, core: Core) -> None:
@@ -36,7 +37,11 @@ class Transfer:
             self.to = None
 
     def leader_changed(self, leader: str | None) -> None:
-        """End the transfer if there is a new leader: the transferee, or another server."""
+        """End the pending transfer if `leader` is not None.
+
+        The outcome is `COMPLETED` if `leader` is the transfer's target, and `STEPPED_DOWN`
+        otherwise.
+        """
         if leader is not None and self.to is not None:
             completed = leader == self.to
             self.end(TransferOutcome.COMPLETED if completed else TransferOutcome.STEPPED_DOWN)

@@ -2,15 +2,15 @@
 
 A client that does not learn the outcome of a proposal must retry it, so the command may appear in
 the log twice. Each command therefore carries a session ID and a serial number. The command's
-response is stored until the client acknowledges the response, and a duplicate gets that response
-without being executed. The session table is replicated state: only log entries change it, and
-snapshots include it.
+response is stored until the client acknowledges the response, and a duplicate of the command
+returns the stored response instead of being executed. The session table is replicated state: only
+log entries change it, and snapshots include it.
 
 `Session` is the client side, and `Sessions` is a replica's table. Neither class depends on `Raft`:
 a session request is an ordinary payload of a log entry.
 
-The table's size is bounded. When a limit is reached, the least recently used session (in log order)
-expires. All replicas must have the same limits.
+The table's size is bounded. When a limit is reached, the least recently used session expires, which
+is the session whose latest request is earliest in the log. All replicas must have the same limits.
 
 Source: Raft dissertation 6.3, including least-recently-used expiry and the error for expired
 sessions; dragonboat's client sessions. Deviation from both sources: several commands of one session
@@ -86,7 +86,10 @@ __all__ = [
 
 
 def _load(name: str) -> object:
-    """Import the server-side modules on first use, because clients do not need them."""
+    """Return the server-side attribute `name`, importing its module on first use.
+
+    The import is deferred because clients do not need the session table or the outcomes.
+    """
     if name not in __all__ and name not in {"outcomes", "table"}:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     # A `from` import would call this function recursively.

@@ -1,6 +1,7 @@
 """The client side of a session, which numbers commands and stores them for retries.
 
-The caller proposes the requests, and `raft.sessions.table` applies them.
+The caller proposes each encoded request as a Raft log entry, and `raft.sessions.table` applies the
+committed requests on every replica.
 
 Source: Raft dissertation 6.3.
 """
@@ -15,7 +16,7 @@ class SessionFull(RaftError):
     """The session cannot accept a new command until its oldest command has received a response.
 
     Attributes:
-        oldest: Serial of the oldest command in flight.
+        oldest: Serial number of the oldest command in flight.
     """
 
     def __init__(self, oldest: int) -> None:
@@ -81,7 +82,7 @@ class Session:
         return serial, self.again(serial)
 
     def again(self, serial: int) -> bytes:
-        """Return the payload to propose again for a command whose outcome is unknown.
+        """Return the encoded request with which to retry the command numbered `serial`.
 
         Raises:
             ValueError: The command is not in flight.
@@ -95,7 +96,7 @@ class Session:
         """Record that the command `serial` received its response. A repeated call has no effect.
 
         Raises:
-            ValueError: This session has not issued the serial.
+            ValueError: No command of this session has the serial number `serial`.
         """
         if not 1 <= serial < self._next:
             raise ValueError(f"session {self.id} has not issued the serial number {serial}")
@@ -103,5 +104,5 @@ class Session:
 
     @property
     def _acknowledged(self) -> int:
-        """The lowest serial that has no response yet."""
+        """The serial number of the oldest command in flight, or of the next command if none is."""
         return next(iter(self._outstanding), self._next)

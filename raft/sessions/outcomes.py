@@ -16,7 +16,7 @@ class _OfCommand:
 
     Attributes:
         session: The id of the session.
-        serial: The command's number in the session.
+        serial: The command's serial number within the session.
     """
 
     session: int
@@ -49,7 +49,7 @@ class SessionClosed:
 
 @attrs.frozen
 class Execute(_OfCommand):
-    """A new command: the application executes it now and calls `Sessions.executed`.
+    """The command is new, so the caller must execute it and then call `Sessions.executed`.
 
     Attributes:
         payload: The command to execute.
@@ -60,7 +60,7 @@ class Execute(_OfCommand):
 
 @attrs.frozen
 class Duplicate(_OfCommand):
-    """A command that was already executed: send the client the original response.
+    """The command was already executed, so the caller must return the original response.
 
     Attributes:
         response: The response of the original execution.
@@ -73,19 +73,20 @@ class Duplicate(_OfCommand):
 class SessionExpired(_OfCommand):
     """The session has expired or never existed, so the command is not executed.
 
-    An earlier copy of the command may have been executed. The client must determine the outcome
-    itself and register a new session. If the request was a `Close`, `serial` is 0.
+    An earlier copy of the command may have been executed. The client must register a new session,
+    and must find out by other means, such as a read, whether the command took effect. If the
+    request was a `Close`, `serial` is 0.
     """
 
 
 @attrs.frozen
 class SerialStale(_OfCommand):
-    """A late copy of a command whose response the client has acknowledged."""
+    """The command was not executed, because the client has already acknowledged its response."""
 
 
 @attrs.frozen
 class SerialAhead(_OfCommand):
-    """The command was not executed, because its serial is outside the session's window.
+    """The command was not executed, because its serial number is too far ahead.
 
     The command's serial number exceeds the session's lowest unacknowledged serial number by
     `outstanding_max` or more. The client may retry the command later.

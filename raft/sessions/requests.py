@@ -2,9 +2,9 @@
 
 `raft.sessions.client` creates the requests, and `raft.sessions.table` applies them.
 
-Any change to the encoding needs a new version, because a request in the log must mean the same to
-every replica. A replica treats an unknown version as malformed, so clients may use a new version
-only once all replicas support it.
+Any change to the encoding needs a new format version, because a request in the log must mean the
+same to every replica. A replica treats a request with an unknown version as malformed, so clients
+may use a new version only once all replicas support that version.
 
 Source: Raft dissertation 6.3.
 """
@@ -16,7 +16,7 @@ from typing import Any, ClassVar, NoReturn, TypeAlias, assert_never
 import msgpack
 
 OUTSTANDING_MAX = 256
-"""The default limit on the commands that one session may have in flight."""
+"""The default maximum number of commands that one session may have in flight."""
 
 _VERSION = 1
 _REGISTER, _CLOSE, _COMMAND = 0, 1, 2
@@ -85,13 +85,13 @@ class Close(_Request):
 
 
 class Command(_Request):
-    """Execute a payload at most once.
+    """A request to execute an application command at most once.
 
     Attributes:
         session: The id of the session.
-        serial: Number of the command within the session, from 1.
-        acknowledged: The lowest serial for which the client has not received a response. The value
-            is between 1 and `serial`.
+        serial: The command's serial number within the session, starting at 1.
+        acknowledged: The lowest serial number for which the client has not received a response. The
+            value is between 1 and `serial`.
         payload: The command for the application.
     """
 
@@ -115,7 +115,7 @@ CommandFields: TypeAlias = tuple[int, int, int, bytes]
 
 
 def encode_request(request: Request) -> bytes:
-    """Return a request as the payload of an entry.
+    """Encode a session request as the payload of a Raft log entry.
 
     >>> decode_request(encode_request(Close(7)))
     Close(session=7)
@@ -151,7 +151,7 @@ def read_request(data: bytes) -> CommandFields | Register | Close:
     """Decode a request, but return a command as a tuple, which is faster than a `Command`.
 
     Raises:
-        ValueError: As `decode_request`.
+        ValueError: `data` is malformed, has an unsupported version, or has extra elements.
     """
     try:
         elements = msgpack.unpackb(data, use_list=False, max_array_len=6, max_map_len=0)

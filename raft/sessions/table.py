@@ -2,9 +2,10 @@
 
 The table is replicated state: only log entries change it, and snapshots include it.
 
-A table is stored as a msgpack array: the version, the three limits, and columns of `raft.packing`.
-A later release may append elements that earlier releases can ignore. Any other change needs a new
-version, which earlier releases reject with an error that names the version.
+A table is stored as a msgpack array: the format version, the three limits that `Sessions` takes as
+arguments, and the sessions' fields, packed column by column with `raft.packing`. A later release
+may append elements that earlier releases can ignore. Any other change needs a new version, which
+earlier releases reject with an error that names the version.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ SESSIONS_MAX = 4096
 """The default maximum number of sessions in a table, as in dragonboat."""
 
 RETAINED_BYTES_MAX = 64 * 2**20
-"""The default limit on the bytes of responses that a table keeps."""
+"""The default maximum total size, in bytes, of the responses that a session table stores."""
 
 _VERSION = 1
 _COLUMNS = 6
@@ -54,16 +55,17 @@ class _Record:
 class Sessions:
     """The table of sessions of one replica.
 
-    Pass every entry with a request to `apply`, in log order, and execute each `Execute` that
-    `apply` returns.
+    Pass every committed entry that holds a session request to `apply`, in log order. Whenever
+    `apply` returns an `Execute`, execute its command and pass the response to `executed`.
 
     Args:
         sessions_max: Maximum number of sessions. When this limit is exceeded, the least recently
             used session expires.
         outstanding_max: How many consecutive serial numbers a session accepts, starting at the
             session's lowest unacknowledged serial number.
-        retained_bytes_max: Maximum total size of the retained responses. When this limit is
-            exceeded, the least recently used sessions expire.
+        retained_bytes_max: Maximum total size, in bytes, of the responses that are stored until
+            their clients acknowledge them. When this limit is exceeded, the least recently used
+            sessions expire.
 
     >>> from raft.sessions.requests import Command, Register, encode_request
     >>> sessions = Sessions()
@@ -109,11 +111,11 @@ class Sessions:
 
     @property
     def retained_bytes(self) -> int:
-        """The total size of the retained responses."""
+        """The total size, in bytes, of the stored responses that no client has acknowledged yet."""
         return self._retained_bytes
 
     def retained(self) -> list[tuple[int, int]]:
-        """Return the session and the serial of each command whose response is still kept.
+        """Return the session ID and serial number of each command whose response is stored.
 
         >>> from raft.sessions.requests import Command, Register, encode_request
         >>> sessions = Sessions()
@@ -139,8 +141,8 @@ class Sessions:
                 exception, because the payload comes from a client.
 
         Raises:
-            ValueError: `executed` was not called for the last command, or `index` is already a
-                session ID.
+            ValueError: `executed` was not called after the previous `Execute`, or `index` is below
+                1, or the entry at `index` has already registered a session.
         """
         self._check_idle()
         if index < 1 or index in self._records:
@@ -163,12 +165,12 @@ class Sessions:
         """Record the response of the command that `apply` returned as `Execute`.
 
         Args:
-            response: The application's response, which may be an error. It must be the same on
-                every replica.
+            response: The application's response, which may be an error. The response must be the
+                same on every replica.
 
         Returns:
-            The sessions that expired to make room for the response. The command's own session may
-            be among them.
+            The IDs of the sessions that expired to make room for the response. The command's own
+            session may be among them.
 
         Raises:
             ValueError: No `Execute` is waiting for its response, or the response is larger than
@@ -191,7 +193,7 @@ class Sessions:
         """Serialize the table for a snapshot. Equal tables produce equal bytes.
 
         Raises:
-            ValueError: `executed` was not called for the last command.
+            ValueError: `apply` returned an `Execute`, and `executed` has not been called since.
         """
         self._check_idle()
         records = self._records
@@ -272,7 +274,7 @@ class Sessions:
             raise ValueError("the sessions exceed sessions_max or retained_bytes_max")
 
     def _check_idle(self) -> None:
-        """Raise if `executed` was not called for the last command."""
+        """Raise `ValueError` if `apply` returned an `Execute` and `executed` was not called yet."""
         if self._executing is not None:
             serial, session = self._executing.serial, self._executing.session
             raise ValueError(
@@ -281,7 +283,7 @@ class Sessions:
             )
 
     def _command(self, command: CommandFields) -> Outcome:
-        """Drop the stored responses that `command` acknowledges, and return its outcome."""
+        """Return the outcome of `command`, after dropping the responses that it acknowledges."""
         session, serial, acknowledged, payload = command
         record = self._records.get(session)
         if record is None:
@@ -300,7 +302,7 @@ class Sessions:
         return self._executing
 
     def _acknowledge(self, record: _Record, acknowledged: int) -> None:
-        """Drop the responses that the client has acknowledged."""
+        """Drop a session's stored responses whose serial numbers are below `acknowledged`."""
         responses = record.responses
         # Iterate over the shorter of the serial range and the responses, so that acknowledging one
         # command never scans the whole window.

@@ -23,12 +23,14 @@ class Application(Protocol):
 
     - `query(query: bytes) -> Any` evaluates a query and must not change the state.
     - `save_checkpoint(checkpoint: bytes) -> None` and `load_checkpoint() -> bytes | None` are
-      required if the application stores its own state durably. `save_checkpoint` commits the
-      checkpoint in one transaction with all changes since the previous checkpoint.
+      required if the application stores its own state durably. A checkpoint is an opaque value that
+      contains the applied index and the session table. `save_checkpoint` must commit the checkpoint
+      in one transaction with all of the application's changes since the previous checkpoint.
       `load_checkpoint` returns the last committed checkpoint, or None.
     - `snapshot_chunks() -> Iterable[bytes]` and `restore_chunks(chunks: Iterator[bytes]) -> None`
-      replace `snapshot` and `restore` for a state that is larger than memory. Chunk boundaries are
-      not preserved. The iterator raises before its last chunk if the snapshot is damaged.
+      replace `snapshot` and `restore` for a state that is larger than memory. `restore_chunks` may
+      receive the bytes split differently than `snapshot_chunks` yielded them. If the snapshot is
+      damaged, the iterator `chunks` raises an exception before yielding its last chunk.
     """
 
     def apply(self, index: int, command: bytes, /) -> bytes | None:
@@ -61,7 +63,8 @@ class Applier(SessionState):
     An applier can also be used wherever a `raft.testing.Application` is expected.
 
     Args:
-        application: The application. Its state must be empty, unless it has `load_checkpoint`.
+        application: The application. The application must be in its initial state, unless it stores
+            its own state durably and implements `load_checkpoint`.
         snapshots: The `snapshots` attribute of a `raft.wal.StreamingStorage`, if the server uses
             such a storage.
 
@@ -99,10 +102,11 @@ class Applier(SessionState):
         return getattr(self.application, "digest", None)
 
     def run(self, task: Task) -> Any:
-        """Run a task and return the result to pass to `finished`.
+        """Run a task and return the result to pass to `ReplicatedStateMachine.finished`.
 
-        If the application's `query` raises, the exception is returned and that request fails. Any
-        other exception propagates; the state is then undefined, and the server must stop.
+        If the application's `query` raises, the exception is returned as the result, and only the
+        query fails. Any other exception propagates; the application's state is then undefined, and
+        the server must stop.
 
         Raises:
             ValueError: An earlier task was skipped or has failed.
@@ -129,8 +133,9 @@ class Applier(SessionState):
         """Apply the log entry at `index`, whose payload is `entry`.
 
         Returns:
-            The command's result, if the entry is a command that was executed now or earlier. None,
-            if the entry comes from `propose_internal`. Otherwise, the `raft.sessions` outcome.
+            The command's result, if the entry is a new command or a duplicate whose result is still
+            stored. None, if the entry comes from `propose_internal`. Otherwise, the
+            `raft.sessions.Outcome`, such as `SessionRegistered` or `SessionExpired`.
         """
         outcome = self.begin(index, entry)
         if type(outcome) is Execute:
@@ -182,7 +187,10 @@ class Applier(SessionState):
         self.index, self.sessions = index, sessions
 
     def _apply_all(self, entries: Entries) -> tuple[object, ...]:
-        """Apply the entries that the state does not include yet."""
+        """Apply the entries after `self.index`; return one result for each command in `entries`.
+
+        The result is None for a command that the application's state already includes.
+        """
         self._check_reached(entries.first_index - 1)
         included = self.index
         results = [
@@ -194,7 +202,7 @@ class Applier(SessionState):
         return tuple(results)
 
     def _install(self, snapshot: Snapshot) -> None:
-        """Restore a snapshot, unless the state already includes it."""
+        """Restore a snapshot, unless the application has already reached the snapshot's index."""
         if snapshot.index > self.index:
             if snapshot.file is not None:
                 self._restore_file(snapshot)

@@ -1,9 +1,9 @@
-"""The commands submitted at one server, from submission to result.
+"""Tracks each command that is submitted at this server until the command completes or fails.
 
 The server is a client of `raft.sessions`: it registers one session and sends every command in that
 session, so a retried command is executed once. The server obtains each result when it applies the
-entry locally, and recognizes its own entries by their bytes. The leader therefore does not send
-results.
+entry locally, and recognizes its own entries by comparing their payloads with the payloads that it
+sent. The leader therefore does not send results.
 
 Source: Raft dissertation 6.2 (routing requests to the leader) and 6.3 (sessions).
 """
@@ -52,11 +52,12 @@ class Commands:
 
     Args:
         outbox: Delivers the commands' entries to the leader.
-        rng: Generates nonces that no other server and no earlier process of this server uses.
-        emit: Queues an output.
+        rng: Generates the nonces that identify this server's session registrations. No other
+            server, and no earlier process of this server, may generate the same nonces.
+        emit: Called with each `RequestCompleted` or `RequestFailed`, to queue it for the driver.
 
     Attributes:
-        pending: All commands by request number, in the order of their deadlines.
+        pending: The unfinished commands by request number, in the order of their deadlines.
     """
 
     def __init__(self, outbox: Outbox, rng: Random, emit: Callable[[Output], None]) -> None:
@@ -76,11 +77,14 @@ class Commands:
         return next(iter(self.pending.values())).deadline if self.pending else inf
 
     def submit(self, number: int, payload: bytes, context: Any, deadline: float) -> None:
-        """Queue a command for `send`."""
+        """Queue the command of request `number`; a later call of `send` proposes the command."""
         self.pending[number] = self._queued[number] = _Command(number, payload, context, deadline)
 
     def send(self, now: float) -> None:
-        """Send as many queued commands as the session allows; register a session if needed."""
+        """Send queued commands to the leader, up to the session's limit on commands in flight.
+
+        If there is no client session yet, propose its registration instead.
+        """
         session = self._session
         if session is None:
             if self._queued and self._registration is None:
@@ -147,7 +151,7 @@ class Commands:
             self._withdraw(command)
 
     def _withdraw(self, command: _Command) -> None:
-        """Stop sending a command, and free its serial number."""
+        """Stop resending a command, and mark its serial number as acknowledged in its session."""
         assert command.session is not None
         command.session.answered(command.serial)
         command.session = None

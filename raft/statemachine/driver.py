@@ -1,4 +1,4 @@
-"""A minimal driver, which needs only a storage and a function that sends bytes."""
+"""A minimal I/O driver for `ReplicatedStateMachine`, built on a storage and a send function."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed, T
 
 
 class Storage(Protocol):
-    """The log of one server, such as `raft.wal.WalStorage` or `shoal.disk.LogDirectory`."""
+    """The durable log of a server, such as `raft.wal.WalStorage` or `shoal.disk.LogDirectory`."""
 
     def write(self, persists: list[Persist], /) -> object:
         """Write the `Persist`s in order; they must be durable when this returns."""
@@ -28,23 +28,23 @@ def pump(
 ) -> list[RequestCompleted | RequestFailed]:
     """Fire the server's due timers and process all of its outputs.
 
-    Call `pump` after every input or batch of inputs, and at `server.next_timeout()`. The call
-    blocks while the storage writes. If the call raises, stop the server and restart it from its
-    storage.
+    Call `pump` after one or more calls of `receive`, `submit` or another method that changes the
+    server, and at the time that `server.next_timeout()` returns. The call blocks while the storage
+    writes. If the call raises, stop the server and restart it from its storage.
 
     Args:
         server: The server.
         now: The current time.
-        send: Called with a server id and the bytes for that server's `receive`. Delivery may be
-            unreliable.
-        storage: The log. If None, nothing is stored, so the server must never restart under the
-            same id.
+        send: Called with the destination server's ID and an encoded message, which the transport
+            must pass to the destination's `receive`. Delivery may be unreliable.
+        storage: The server's durable log. If None, nothing is stored, so the server must never
+            restart under the same id.
         handle: Called with each output that is not a message, a `Persist` or a request outcome.
             These outputs are the events of `Raft` and, unless `server` is an `InlineStateMachine`,
             the tasks.
 
     Returns:
-        The outcomes of requests, in order.
+        The `RequestCompleted` and `RequestFailed` outputs of this call, in the order of emission.
 
     Raises:
         TypeError: The server emitted a task, and there is no `handle`.

@@ -16,15 +16,16 @@ _TASKS = frozenset({Apply, Query, TakeSnapshot, Restore})
 class InlineStateMachine(ReplicatedStateMachine):
     """A `ReplicatedStateMachine` whose `poll` runs every task, instead of returning the task.
 
-    Use this class if commands and snapshots take much less time than an election timeout. `poll`
-    calls the application, so `poll` propagates the application's exceptions and can change
-    `next_timeout`.
+    Use this class if applying commands and taking or restoring snapshots take much less time than
+    an election timeout. `poll` calls the application, so `poll` propagates the application's
+    exceptions and can change the result of `next_timeout`.
 
     Args:
         application: The application; see `Application`.
         arguments: The positional arguments of `ReplicatedStateMachine`.
         snapshots: The `snapshots` attribute of a `raft.wal.StreamingStorage`, if `stored` comes
-            from such a storage. `poll` then also reads the snapshot chunks that followers need.
+            from such a storage. With `snapshots`, `poll` also reads from disk the snapshot chunks
+            that are sent to followers.
         options: The keyword arguments of `ReplicatedStateMachine`.
 
     Attributes:

@@ -1,7 +1,8 @@
 """The replicated state machine, which connects the log of a `Raft` to an application.
 
-The state machine orders the application's tasks, applies the snapshot policy, and matches requests
-to results. It never calls the application, and has no sockets, clock, threads or disk.
+The state machine emits tasks for the application in log order, decides when to take a snapshot, and
+matches requests to results. The state machine never calls the application itself, and has no
+sockets, clock, threads or disk.
 
 Source: Raft dissertation 5.1 (snapshots), 6.3 (sessions) and 6.4 (read-only queries).
 """
@@ -62,7 +63,7 @@ from raft.stored import (
     for_application,
 )
 
-#: Maximum number of bytes by which a log entry is larger than its command.
+#: Maximum number of bytes that the session header adds to a command in a log entry's payload.
 ENTRY_OVERHEAD: Final = 44
 
 _DEFAULT_CONFIG: Final = Config()
@@ -74,10 +75,11 @@ _WITNESS: Final = "a witness has no application state: send the request to anoth
 class ReplicatedStateMachine:
     """One server of a replicated service, with the same sans-I/O interface as `Raft`.
 
-    The driver sends each `SendMessage`. The driver writes each `Persist` and then calls
-    `persisted`, and it runs each `Task` in order and then calls `finished`. Every accepted request
-    ends with one `RequestCompleted` or `RequestFailed`. `poll` also returns the events of `Raft`,
-    which the driver may ignore.
+    The driver, which is the code that performs the I/O, takes outputs from `poll`. The driver sends
+    each `SendMessage`, and writes each `Persist` and then calls `persisted`. The driver also runs
+    the `Task` outputs in order, and calls `finished` after each task. Every accepted request ends
+    with one `RequestCompleted` or `RequestFailed`. `poll` also returns the events of `Raft`, which
+    the driver may ignore.
 
     Args:
         id: The server's id. A server that lost its disk must use a new id.
@@ -97,7 +99,7 @@ class ReplicatedStateMachine:
         raft: The server's `Raft`, for queries such as `leader` and `status()`. Never call its
             `poll`, `propose`, `forward`, `read` or `compact`.
         settings: The snapshot policy, timeouts and limits.
-        now: The latest `now` argument of any input.
+        now: The largest `now` argument that has been passed to any method, in seconds.
     """
 
     def __init__(
@@ -153,7 +155,7 @@ class ReplicatedStateMachine:
 
     @property
     def applied_index(self) -> int:
-        """The last index that the application is known to have applied."""
+        """The index of the last log entry that the driver has reported as applied or restored."""
         return self._applied
 
     def check_invariants(self) -> None:
@@ -232,14 +234,21 @@ class ReplicatedStateMachine:
         self.raft.reachable(peer, self._clock(now))
 
     def quiesce(self, now: float) -> bool:
-        """Quiesce the group if it is idle; see `Raft.quiesce`."""
+        """Stop heartbeats and timers if the Raft group is idle; see `Raft.quiesce`.
+
+        The call returns False and has no effect while a submitted command or a membership change is
+        pending.
+        """
         now = self._clock(now)
         return self._membership.due == inf and not self._commands.pending and self.raft.quiesce(now)
 
     def snapshot_chunk_read(
         self, request: SnapshotChunkRequested, chunk: bytes, now: float
     ) -> None:
-        """Supply a requested chunk of a streamed snapshot; see `Raft.snapshot_chunk_read`."""
+        """Pass in the bytes that the driver read from a snapshot file for `request`.
+
+        See `Raft.snapshot_chunk_read`.
+        """
         self.raft.snapshot_chunk_read(request, chunk, self._clock(now))
 
     def finished(self, task: Task, result: Any, now: float) -> None:
@@ -292,8 +301,9 @@ class ReplicatedStateMachine:
             The request number.
 
         Raises:
-            ProposalDropped: The command is too large, too many commands are pending, or this
-                server is the leader and exceeds `Settings.unapplied_max`.
+            ProposalDropped: The command is too large, too many commands are pending, or this server
+                is the leader and more than `Settings.unapplied_max` committed entries are waiting
+                to be applied.
         """
         _check_bytes(command, "command")
         if len(command) + ENTRY_OVERHEAD > self.raft.config.payload_size_max:
@@ -320,13 +330,15 @@ class ReplicatedStateMachine:
             query: The argument of the application's `query`.
             now: The current time.
             context: Any value. It is returned in `RequestCompleted` or `RequestFailed`.
-            lease: Whether the leader may rely on its lease; see `Raft.read`.
+            lease: Whether the leader may confirm the read from its lease instead of a round of
+                heartbeats; see `Raft.read`.
 
         Returns:
             The request number.
 
         Raises:
-            ReadRefused: Too many queries are pending, or leases are disabled.
+            ReadRefused: Too many queries are pending, or `lease` is true and lease reads are
+                disabled.
         """
         _check_bytes(query, "query")
         if len(self._reads) + len(self._queries) >= self.settings.requests_max:
@@ -340,7 +352,8 @@ class ReplicatedStateMachine:
         """Propose a request from a client that has its own `raft.sessions.Session`.
 
         Only the leader accepts this call, and the request is neither forwarded nor retried. The
-        client may resend the request at any later leader, and the command is still executed once.
+        client may resend the request to the same leader or a later leader, and the command is still
+        executed at most once.
 
         Args:
             request: The request, as `raft.sessions` encodes it.
@@ -351,7 +364,8 @@ class ReplicatedStateMachine:
             The request number. The request's result is the return value of `Applier.apply`.
 
         Raises:
-            ProposalDropped: This server is not the leader (`NotLeader`), or rejects the entry.
+            ProposalDropped: This server is not the leader (`NotLeader`), or cannot accept the
+                proposal, for example because it is too large or too many entries are waiting.
         """
         _check_bytes(request, "request")
         now = self._clock(now)
@@ -368,7 +382,8 @@ class ReplicatedStateMachine:
         The command is not retried, and no result is reported.
 
         Raises:
-            ProposalDropped: This server is not the leader (`NotLeader`), or rejects the entry.
+            ProposalDropped: This server is not the leader (`NotLeader`), or cannot accept the
+                proposal, for example because it is too large or too many entries are waiting.
         """
         _check_bytes(command, "command")
         now = self._clock(now)
@@ -425,7 +440,7 @@ class ReplicatedStateMachine:
         *,
         expected_index: int | None = None,
     ) -> LogId:
-        """Propose any configuration change. Only the leader accepts this call."""
+        """Propose an arbitrary membership change. Only the leader accepts this call."""
         log_id = self.raft.change(change, self._clock(now), expected_index=expected_index)
         self._follow_leader()
         return log_id
@@ -457,14 +472,14 @@ class ReplicatedStateMachine:
         return evolve(config, forwarding=True) if self.settings.forwarding else config
 
     def _clock(self, now: float) -> float:
-        """Record the time of an input, and return the latest time of any input."""
+        """Advance `self.now` to `now`, but never backward, and return `self.now`."""
         if type(now) is not float or not self.now <= now <= TIME_MAX:
             now = max(self.now, check_time(now))
         self.now = now
         return now
 
     def _follow_leader(self) -> None:
-        """Resend the pending entries if the leader changed during the last input to `Raft`."""
+        """Resend the pending commands and membership requests if the leader or term changed."""
         if self._commands.pending or self._membership.pending:
             self._outbox.follow_leader(self.now)
 
@@ -474,7 +489,7 @@ class ReplicatedStateMachine:
 
     @property
     def _is_overloaded(self) -> bool:
-        """Whether too many committed entries wait for the application."""
+        """Whether more than `Settings.unapplied_max` committed entries are not yet applied."""
         limit = self.settings.unapplied_max
         if self._dispatched - self._applied <= limit:
             return False
@@ -545,7 +560,7 @@ class ReplicatedStateMachine:
     # --- internals: finished tasks
 
     def _on_applied(self, entries: Entries, results: Any, now: float) -> None:
-        """Match results to requests, and request a snapshot if one is due."""
+        """Complete the requests of a finished `Apply` task, and queue `TakeSnapshot` if due."""
         last = self._applied + len(entries.payloads)
         if entries.first_index != self._applied + 1 or last > self._dispatched:
             _check_open(False, Apply(entries))
@@ -583,7 +598,11 @@ class ReplicatedStateMachine:
     def _on_snapshot(
         self, task: TakeSnapshot, data: SnapshotData | SnapshotFile | None, now: float
     ) -> None:
-        """Compact the log, unless a newer snapshot from the leader has been installed."""
+        """Compact the log with `data`, the result of a finished `TakeSnapshot` task.
+
+        The log is not compacted if `data` is None, or if a snapshot from the leader already covers
+        `task.index`.
+        """
         _check_open(task == self._snapshot_task, task)
         latest = self.raft.snapshot
         if data is not None and (latest is None or latest.index < task.index):

@@ -1,8 +1,11 @@
-"""Requests to add or remove a server, which any server accepts and which survive leader changes.
+"""Requests to add a server to the cluster or to remove a server.
+
+Any server accepts these requests, and a request is retried when the leader changes.
 
 A request is sent to the leader as a log entry. The leader of that entry's term then makes the
 configuration changes: it adds a new server as a learner, and promotes the learner once it has
-caught up. The requesting server resends the entry until its own configuration contains the change.
+caught up. The requesting server resends the entry until its own cluster configuration reflects the
+requested change.
 
 Source: Raft dissertation 4.2.1.
 """
@@ -40,7 +43,10 @@ _NONCE_BYTES = 8
 
 @frozen
 class Goal:
-    """The requested membership of one server: a voter if `is_member`, otherwise removed.
+    """The target of a membership request.
+
+    If `is_member` is true, `server` is to become a voter. Otherwise, `server` is to be removed from
+    the cluster.
 
     An `address` or `metadata` of None leaves the current value unchanged.
 
@@ -70,7 +76,10 @@ class Goal:
             return None
 
     def next_step(self, configuration: Configuration) -> SingleChange | None:
-        """Return the next change towards the goal, or None if the goal is reached."""
+        """Return the next configuration change needed to add, update or remove `server`.
+
+        The result is None if `configuration` already has the requested membership.
+        """
         server = self.server
         if not self.is_member:
             return RemoveMember(server) if server in configuration.members else None
@@ -101,7 +110,7 @@ class _Request:
 
 @define
 class _Assignment:
-    """A membership `Goal` for which this server proposes changes as the leader of `term`."""
+    """A committed membership request that this server carries out as the leader of `term`."""
 
     goal: Goal
     term: int
@@ -115,8 +124,8 @@ class Membership:
     Args:
         raft: The server's Raft.
         outbox: Delivers the requests' entries to the leader.
-        rng: Generates nonces.
-        emit: Queues an output.
+        rng: Generates the nonce that makes each request's log entry unique.
+        emit: Called with each `RequestCompleted` or `RequestFailed`, to queue it for the driver.
         timeout: The timeout of each request, in seconds.
 
     Attributes:
@@ -160,7 +169,11 @@ class Membership:
             self.due = min(self.due, now + raft.config.heartbeat_interval)
 
     def handle_timeout(self, now: float) -> None:
-        """Advance the changes that this server executes as the leader; report finished requests."""
+        """Make progress on all membership requests, if the time `due` has been reached.
+
+        A leader proposes the next configuration change for each request. Every server reports its
+        own requests that have succeeded, failed or timed out.
+        """
         if now < self.due:
             return
         for server, assignment in list(self._assignments.items()):
@@ -178,10 +191,11 @@ class Membership:
         return (self._raft.leader, self._raft.term) == (self._raft.id, term)
 
     def _pursue(self, assignment: _Assignment, now: float) -> bool:
-        """Propose the next configuration change towards the assignment's goal, if possible.
+        """Propose the next configuration change that a membership request needs, if possible.
 
-        Return False if the goal is reached or forbidden, the deadline has passed, or this server is
-        no longer the leader of the assignment's term.
+        Return whether to keep working on the request. The result is False if the request is
+        fulfilled, the configuration forbids the change, the deadline has passed, or this server is
+        not the leader of `assignment.term`.
         """
         raft = self._raft
         step = assignment.goal.next_step(raft.configuration)

@@ -34,7 +34,7 @@ class Outbox:
             self.due = inf
 
     def follow_leader(self, now: float) -> None:
-        """Send all entries again if the leader has changed."""
+        """Resend all pending entries if the leader or the term has changed since the last call."""
         leadership = (self._raft.leader, self._raft.term)
         if leadership != self._leadership:
             self._leadership = leadership

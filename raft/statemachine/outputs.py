@@ -1,8 +1,8 @@
 """The outputs that a replicated state machine adds to the outputs of `Raft`.
 
 A task is work for the application. The driver runs the tasks in order, on any thread, and reports
-each with `finished`. Events report the outcome of requests. The classes on hot paths are not
-frozen; treat them as immutable.
+each with `finished`. `RequestCompleted` and `RequestFailed` report the outcomes of requests. The
+classes on hot paths are not frozen; treat them as immutable.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ class Query:
     If the result is an exception, the request fails.
 
     Attributes:
-        request: The number that `query` returned.
-        query: The argument of `query`.
-        context: The `context` of the request.
+        request: The request number that `ReplicatedStateMachine.query` returned.
+        query: The query to pass to the application's `query` method.
+        context: The `context` argument that the caller passed with the request.
     """
 
     request: int
@@ -55,7 +55,8 @@ class TakeSnapshot:
     may be reported to `finished` out of order, so serialization may continue in the background.
 
     Attributes:
-        index: The last index that the earlier tasks have applied.
+        index: The last log index that the snapshot must cover. The preceding tasks have brought the
+            application's state to exactly this index.
     """
 
     index: int
@@ -81,7 +82,7 @@ class RequestCompleted:
     Attributes:
         request: The request number that `submit`, `query` or another request method returned.
         result: The application's result for a command or a query; None for a membership change.
-        context: The `context` of the request.
+        context: The `context` argument that the caller passed with the request.
     """
 
     request: int
@@ -98,7 +99,7 @@ class RequestFailed:
         reason: A description of the failure.
         indeterminate: Whether the request may have taken effect, or may still take effect. If
             false, the request has no effect and can safely be repeated.
-        context: The `context` of the request.
+        context: The `context` argument that the caller passed with the request.
     """
 
     request: int

@@ -6,8 +6,8 @@ from typing import Any
 
 from attrs import Attribute, field, frozen
 
-#: `Settings.snapshot_entries` triggers a snapshot only if the size of the new entries is at least
-#: the last snapshot's size divided by this number.
+#: `Settings.snapshot_entries` triggers a snapshot only if the entries applied since the last
+#: snapshot have a total size of at least `snapshot_size / _GROWTH_DIVISOR` bytes.
 _GROWTH_DIVISOR = 4
 
 
@@ -33,14 +33,16 @@ class Settings:
     Servers of one cluster may use different settings.
 
     Attributes:
-        snapshot_entries: Take a snapshot after this many entries, provided that their total size is
-            at least a quarter of the last snapshot's size. The second condition keeps the cost of
-            snapshots proportional to the cost of the writes.
-        snapshot_bytes: Take a snapshot after this many bytes of entries, regardless of their
-            number. This limit bounds the size of the log in memory.
-        request_timeout: How long `submit` retries a command before the request fails.
-        membership_timeout: How long `add_server` and `remove_server` may take, including the time
-            that a new server needs to catch up.
+        snapshot_entries: Take a snapshot once this many entries have been applied since the last
+            snapshot, provided that their total size is at least a quarter of the last snapshot's
+            size. The second condition keeps the cost of snapshots proportional to the cost of the
+            writes.
+        snapshot_bytes: Take a snapshot once this many bytes of entries have been applied since the
+            last snapshot, regardless of the number of entries. This limit bounds the size of the
+            log in memory.
+        request_timeout: Seconds for which `submit` retries a command before the request fails.
+        membership_timeout: Seconds after which an `add_server` or `remove_server` request fails.
+            The timeout includes the time that a new server needs to catch up.
         requests_max: Maximum number of pending requests of each kind: commands, queries and
             membership changes.
         unapplied_max: Maximum number of committed entries that may wait for a slow application.
@@ -63,8 +65,8 @@ class Settings:
 
         Args:
             entries: Number of entries applied since the last snapshot.
-            size: Total size of these entries.
-            snapshot_size: Size of the last snapshot; 0 if there is none.
+            size: Total size of the entries applied since the last snapshot, in bytes.
+            snapshot_size: Size of the last snapshot in bytes; 0 if there is none.
         """
         has_grown = size * _GROWTH_DIVISOR >= snapshot_size
         return size >= self.snapshot_bytes or (entries >= self.snapshot_entries and has_grown)

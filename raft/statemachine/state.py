@@ -8,7 +8,8 @@
     snapshot   version (1 byte), index (7 bytes), size of the session table (8 bytes), the session
                table, the application's snapshot
 
-Both formats have version 0. The upper four bits of an entry's first byte are its version.
+The entry format and the snapshot format both have version 0. An entry stores its format version in
+the upper four bits of its first byte.
 
 Source: Raft dissertation 6.3 (sessions are part of the replicated state).
 """
@@ -74,7 +75,10 @@ def split_header(chunks: Iterator[bytes]) -> tuple[bytes, bytes]:
 
 
 class SessionState:
-    """The base class of replicas. The class decides which entries the application must execute.
+    """A replica's applied index and session table, which detect duplicate commands.
+
+    Classes that apply log entries derive from this class, and call `begin` to find out whether the
+    application must execute an entry.
 
     Attributes:
         index: The index of the last applied entry.
@@ -88,7 +92,9 @@ class SessionState:
         self.sessions = Sessions()
 
     def begin(self, index: int, entry: bytes) -> Outcome | bytes:
-        """Begin to apply an entry. Even a malformed entry has the same outcome on every server.
+        """Apply a log entry to the session table, and return what the caller must execute.
+
+        Even a malformed entry has the same outcome on every server.
 
         Returns:
             `Execute` if the entry is a new command. The caller must then execute the payload and
@@ -108,6 +114,6 @@ class SessionState:
         return RequestMalformed(f"an entry of version {version}, not {VERSION}")
 
     def header(self) -> bytes:
-        """Return the part of a snapshot that precedes the application's data."""
+        """Return the snapshot header, which encodes the applied index and the session table."""
         table = self.sessions.export()
         return self.index.to_bytes(_WORD, "big") + len(table).to_bytes(_WORD, "big") + table

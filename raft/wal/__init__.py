@@ -8,28 +8,31 @@ readable part of a damaged log.
 
 A driver must follow these rules for recovery to be correct after a crash at any moment:
 
-1. A segment is a new file, named by its number, that begins with the bytes of `begin_segment`. Sync
-   the previous segment first, then the new file and its directory. Then call `synced`. The writer
+1. The log is a sequence of files called segments. Create each segment as a new file, named by its
+   number, and first write the bytes that `WalWriter.begin_segment` returns. Sync the previous
+   segment first, then the new file and its directory. Then call `WalWriter.synced`. The writer
    rejects appends until `synced` is called.
 2. Append the bytes that `append` and `mark` return to the latest segment only, in the order of the
    calls.
-3. Call `synced(number)` and `Raft.persisted(seq)` only after syncing every file that holds records
-   up to that point. Any number of records may share one sync.
+3. Call `synced(number)` and `Raft.persisted(seq)` only after syncing every file that holds the
+   record `number`, the `Persist` with `seq`, or an earlier record. Any number of records may share
+   one sync.
 4. A snapshot's data is a separate file. Sync that file and its directory before appending the
    `Persist` with the snapshot. Keep the file until a later snapshot's record is durable.
 5. After each sync, append `watermark()` to a separate file, without syncing that file. After a
-   restart, replace the file instead of appending. The watermark records how far the log is durable,
-   so `Recovery` can distinguish the loss of durable records from a torn last write. A driver
-   without a watermark file can append `mark()` to the segment instead. Recovery can then detect a
-   damaged last record, but not a truncated or deleted segment.
+   restart, replace the watermark file instead of appending to the old file. The watermark records
+   how far the log is durable, so `Recovery` can distinguish the loss of durable records from a torn
+   last write. A driver without a watermark file can append `mark()` to the segment instead. With
+   marks alone, recovery can detect a damaged last record, but not a truncated or deleted segment.
 6. At startup, pass the watermark file and all segments, in order, to `Recovery`. Sync every file
    that was read before creating the `Raft`, because `Raft` treats all recovered data as durable.
    Then begin a new segment. Never append to, truncate or repair an old segment.
 7. Delete only the segments that `release` returned, oldest first, and sync the directory after each
-   deletion. Otherwise, a crash could restore an older segment without its successor and leave a
-   gap.
-8. Stop at the first write or sync error, and recover. Never retry a failed sync, because the system
-   may have dropped the data, and the retry may succeed without writing the data.
+   deletion. Otherwise, a crash could undo the deletion of an older segment but not of its
+   successor, and leave a gap in the log.
+8. Stop at the first write or sync error, and reopen the log with `Recovery`. Never retry a failed
+   sync, because the system may have dropped the data, and the retry may succeed without writing the
+   data.
 
 >>> from raft import Entries, HardState, Persist
 >>> writer = WalWriter(Recovery().finish(), log_id=bytes(16))

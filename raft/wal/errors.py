@@ -22,7 +22,8 @@ class WalDamaged(RaftError):
         file: Name of the damaged or missing file.
         problem: The error message without the advice on how to recover.
         voters: Number of voters in the last configuration that was written to the log, or 0 if the
-            number is unknown. With three or more voters, the other voters can replace this server.
+            number is unknown. With three or more voters, the other voters still form a quorum, so
+            this server can be replaced with a new server.
     """
 
     def __init__(self, file: str, problem: str) -> None:
@@ -37,7 +38,7 @@ class WalCorrupted(WalDamaged):
 
     Attributes:
         segment: Number of the segment.
-        position: Offset in the segment at which the damage begins.
+        position: Byte offset in the segment at which the damage begins.
         reason: A description of the damage.
     """
 
@@ -54,7 +55,7 @@ class SnapshotMissing(WalDamaged):
     """The data of the snapshot that the log refers to is missing or damaged.
 
     Attributes:
-        marker: The log's description of the snapshot.
+        marker: The snapshot's metadata as recorded in the log, including its size and checksum.
     """
 
     def __init__(self, marker: SnapshotMarker, file: str = "*.snapshot") -> None:

@@ -1,7 +1,7 @@
 """The disk interface of the write-ahead log: six operations on the files of one directory.
 
-`raft.testing.SimulatedDisk` provides exactly these guarantees and no more, so a simulated crash
-reveals a missing sync.
+`raft.testing.SimulatedDisk` provides only the durability guarantees that the methods of `Files`
+document, so a simulated crash reveals a missing sync.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ class Files(Protocol):
         """Return the names of all files, sorted."""
 
     def read(self, name: str, begin: int = 0, size: int | None = None, /) -> bytes:
-        """Return at most `size` bytes of a file from offset `begin`; None reads to the end."""
+        """Return at most `size` bytes of a file, starting at the byte offset `begin`.
+
+        If `size` is None, read to the end of the file.
+        """
 
     def append(self, name: str, data: SnapshotData, /) -> None:
         """Write all of the data to the end of a file, which is created if it doesn't exist."""

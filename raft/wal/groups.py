@@ -1,12 +1,13 @@
 """The state of many Raft groups in one log, so that one sync makes all their writes durable.
 
-The shared log is an ordinary storage, whose entries are the records of this module. A record holds
-either a group's whole state (the group's "base"), one `Persist` of the group, or the group's
-deletion. Each group needs only its latest base and the records after it, so records that precede
-the latest base of every group are obsolete. When the shared log has grown to twice the size of the
-live data, each write also appends new bases for the few groups whose bases are oldest. An empty
-snapshot that covers the obsolete records is then written to the shared log, so that the log can
-delete its oldest segments. An idle group therefore never prevents the deletion of old segments.
+The shared log is an ordinary single-group storage, such as `WalStorage`. Each of its entries holds
+one record that belongs to one group. A record holds either a group's whole state (the group's
+"base"), one `Persist` of the group, or the group's deletion. Each group needs only its latest base
+and the records after it, so records that precede the latest base of every group are obsolete. When
+the shared log has grown to twice the size of the live data, each write also appends new bases for
+the few groups whose bases are oldest. To let the shared log delete its oldest segments, this module
+writes a snapshot without data whose index covers the obsolete records. An idle group therefore
+never prevents the deletion of old segments.
 
 Source: TiKV's raft-engine, on rewriting the live data of old segments.
 """
@@ -42,9 +43,10 @@ class _State:
     """The durable state of one group.
 
     Attributes:
-        base_index: Index of the group's base in the shared log.
-        base_position: Total size of all records before the base.
-        size: Approximate size of a new base.
+        base_index: Index in the shared log of the group's base, which is the latest record that
+            holds the group's whole state.
+        base_position: Total size in bytes of the shared log's records before the group's base.
+        size: Approximate size in bytes of a record with the group's whole current state.
     """
 
     __slots__ = ("base_index", "base_position", "hard_state", "log", "size", "snapshot")
@@ -109,9 +111,11 @@ class GroupStorage:
 
     Args:
         log: The shared log, such as a `WalStorage`; it needs `load` and `write`.
-        snapshot_disk: A directory for the snapshot files of all groups. Passing a directory enables
-            streamed snapshots. If None, snapshots are stored in the shared log.
-        slack_bytes: Number of bytes by which the shared log may exceed twice the live data.
+        snapshot_disk: A directory for the snapshot files of all groups. If a directory is given,
+            snapshots are streamed to and from files in the directory. If None, snapshots are stored
+            in the shared log.
+        slack_bytes: Number of bytes by which the shared log may exceed twice the total size of the
+            groups' current states.
 
     Raises:
         StoredInvalid: `log` was not written by a `GroupStorage` of this version.
@@ -146,7 +150,7 @@ class GroupStorage:
         return sorted(self._states)
 
     def stored(self, group: str) -> Stored:
-        """Return the state that a group starts from; it is empty for a new group."""
+        """Return the stored state of the Raft group `group`; the state is empty for a new group."""
         whole = (self._states.get(group) or _State()).whole()
         return Stored(
             hard_state=whole.hard_state,
@@ -233,7 +237,7 @@ class GroupStorage:
             self._live -= state.size
 
     def _count(self, kind: int, group: str, record: bytes, persist: Persist) -> bytes:
-        """Update the shared log's index and size counters for a new `record`, and return it."""
+        """Update the shared log's index and size counters for a new `record`; return `record`."""
         self._index += 1
         state = self._states.get(group)
         if state is not None:
@@ -270,9 +274,11 @@ class GroupStorage:
     # --- reclaiming space
 
     def _rewrite(self, budget: int) -> list[bytes]:
-        """Return new base records for the groups with the oldest bases, if the log is too long.
+        """Return new base (whole-state) records for the groups with the oldest base records.
 
-        The records have a total size of about `budget` bytes at most.
+        A group is rewritten only if the shared log from its base record onward is larger than twice
+        the live data plus half of `slack_bytes`. Rewriting stops once the new records total
+        `budget` bytes.
         """
         records, end = [], self._position + budget
         while self._states and self._position < end:
@@ -283,10 +289,11 @@ class GroupStorage:
         return records
 
     def _release(self) -> list[Persist]:
-        """Return a `Persist` with a snapshot that covers the records before the oldest base.
+        """Return a `Persist` that lets the shared log delete the records that no group needs.
 
-        The `Persist` is returned in a list. The list is empty unless the snapshot would release
-        more than half of `slack_bytes`.
+        The `Persist` holds a snapshot without data that covers all records before the oldest base
+        (whole-state) record. The result is a list with that one `Persist`, or an empty list if the
+        newly obsolete records total at most half of `slack_bytes`.
         """
         index, position = self._index, self._position
         if self._states:

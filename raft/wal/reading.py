@@ -15,7 +15,7 @@ from raft.wal.recovered import Recovered
 from raft.wal.recovery import Recovery
 from raft.wal.watermark import last_watermark
 
-#: Bytes of a segment that are read into memory at a time.
+#: Maximum number of bytes that one read of a segment file returns.
 _READ_BYTES: Final = 1 << 20
 
 
@@ -24,7 +24,7 @@ class LogContents:
     """The contents of an intact log.
 
     Attributes:
-        recovered: The contents of the segments.
+        recovered: The hard state, snapshot metadata and entries that were read from the segments.
         stored: The state that the server starts from.
         snapshot_file: Name of the file with the snapshot's data, or "" without a snapshot.
     """
@@ -39,11 +39,12 @@ def read_log(disk: Files, *, trailing: int = 1024) -> LogContents:
 
     Args:
         disk: The directory with the files.
-        trailing: Number of entries covered by the snapshot to keep in the log for slow followers.
+        trailing: Number of entries to keep in the log although the snapshot covers them, so that a
+            slow follower can catch up without a snapshot.
 
     Raises:
         WalDamaged: Data that was durable is missing or unreadable.
-        WalForeign: A segment belongs to another log, or to a later release.
+        WalForeign: A segment belongs to another log, or has the format of a later release.
     """
     names = disk.names()
     watermark = disk.read(WATERMARK) if WATERMARK in names else b""
@@ -70,11 +71,11 @@ def salvage(disk: Files) -> Stored:
 
     Acknowledged entries and votes may be missing from the result. Use this function only when no
     intact server or backup is left. Then start a new cluster from the result with
-    `Raft.unsafe_force_configuration`. The files are not changed. The result is empty if neither the
-    first entries nor a snapshot can be read.
+    `Raft.unsafe_force_configuration`. The files are not changed. The result is empty if neither a
+    snapshot nor the log's entries from index 1 can be read.
 
     Raises:
-        WalForeign: A segment belongs to another log, or to a later release.
+        WalForeign: A segment belongs to another log, or has the format of a later release.
     """
     best = Stored()
     segments = segment_numbers(disk.names())

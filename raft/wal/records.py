@@ -5,16 +5,18 @@ the segments.
 
 A segment is a file that contains a preamble, a record with the current hard state and snapshot
 marker, and then one record for each `Persist`. Every record contains its own number, and the number
-of the last record that was durable when it was written. The second number distinguishes corruption
-from a torn tail, which is a last write that a crash interrupted. A bad record is corruption if a
-later record shows that the bad record was durable; otherwise it is a torn tail.
+of the last record that was durable when it was written. The durable record number distinguishes
+corruption from a torn tail, which is a last write that a crash interrupted. An unreadable record
+counts as corruption if a later record shows that the unreadable record was durable, and as a torn
+tail otherwise.
 
-Checksums are seeded with the log's random id, the segment and the position. Recovery therefore
-rejects a payload that imitates a record, and an old record in a recycled or misplaced block.
+Checksums are seeded with the log's random ID, the segment number and the record's byte offset.
+Recovery therefore accepts neither an entry's payload that looks like a record, nor an old record in
+a reused or misplaced disk block.
 
 Rules for extending the format:
 - optional elements are appended to a body or to a snapshot's marker. Earlier releases ignore them,
-  and don't copy them into the next segment;
+  and do not copy them into the next segment;
 - any other change needs a new `FORMAT_VERSION`, or a new kind of record. Earlier releases reject
   such a log with `WalForeign` and leave it unchanged, so the later release can still open it.
 
@@ -43,10 +45,10 @@ from raft.packing import (
 from raft.stored import HardState, Snapshot, SnapshotData
 
 FORMAT_VERSION = 1
-"""The last byte of a segment's magic number. A log of another version is rejected."""
+"""The log's format version, stored in each segment's preamble. Other versions are rejected."""
 
 LOG_ID_BYTES = 16
-"""Length of the random id that all segments of a log share."""
+"""Length in bytes of the random ID that all segments of a log share."""
 
 BODY_BYTES_MAX = 2**31
 """Maximum size of a record's body, in bytes."""
@@ -58,8 +60,8 @@ _MAGIC = b"RAFTWAL"
 _PREAMBLE = Struct("<7sB16sQI")
 PREAMBLE_BYTES = _PREAMBLE.size
 
-#: The first bytes of every record. Recovery searches for these bytes to find records after any
-#: damage.
+#: The first bytes of every record. Recovery searches for these bytes to find the records that
+#: follow a damaged part of a segment.
 RECORD_MAGIC = b"\xf5\xd7\x1a"
 # Magic, kind, size of the body, number, durable number, checksum of the body, checksum of the
 # header.
@@ -85,14 +87,14 @@ RECORD_KINDS = frozenset(RecordKind)
 
 @frozen
 class SnapshotMarker:
-    """The log's description of a snapshot, whose data is in a separate file.
+    """A snapshot's metadata as stored in the log. The snapshot's data is in a separate file.
 
     Attributes:
         index: Last index that the snapshot covers.
         term: Term of the entry at `index`.
         configuration: The configuration as of `index`.
-        configuration_index: Index of the entry with that configuration.
-        size: Size of the data.
+        configuration_index: Index of the log entry that contains `configuration`.
+        size: Size of the snapshot's data, in bytes.
         checksum: CRC-32 of the data.
     """
 
@@ -127,17 +129,20 @@ class SnapshotMarker:
         )
 
     def matches(self, data: SnapshotData) -> bool:
-        """Return whether `data` matches this marker. Complexity: O(bytes)."""
+        """Return whether `data` has this marker's size and checksum. Complexity: O(bytes)."""
         return len(memoryview(data).cast("B")) == self.size and crc32(data) == self.checksum
 
 
 @define
 class Body:
-    """The contents of a record: changes to the preceding state. Not frozen, for speed.
+    """The contents of a log record, which are changes to the server's persistent state.
+
+    The class is not frozen, for speed.
 
     Attributes:
         hard_state: The new hard state.
-        snapshot: A new snapshot, or None. A segment's first record has the latest snapshot.
+        snapshot: A new snapshot, or None. In a segment's first record, this field repeats the
+            marker of the latest snapshot.
         truncate_from: If above 0, entries from this index on are deleted.
         entries: New log entries, which replace all existing entries at or after
             `entries.first_index`. In a segment's first record, `entries` is empty and
@@ -155,8 +160,9 @@ class Header:
     """The header of a record.
 
     Attributes:
-        kind: A `RecordKind`, unless a later release wrote the record.
-        size: Size of the body.
+        kind: The record's kind. The value is a `RecordKind`, or an unknown number if a later
+            release wrote the record.
+        size: Size of the record's body, in bytes.
         number: The record's sequence number. Numbering starts at 1 and continues across segments.
         durable: The record number up to which all records were durable when this record was
             written.
@@ -174,7 +180,7 @@ class Header:
 
 
 def encode_preamble(log_id: bytes, segment: int) -> bytes:
-    """Return the first bytes of a segment."""
+    """Return a segment's preamble: magic, format version, log ID, segment number and checksum."""
     body = _PREAMBLE.pack(_MAGIC, FORMAT_VERSION, log_id, segment, 0)[: -_CHECKSUM.size]
     return body + _CHECKSUM.pack(crc32(body))
 
@@ -200,10 +206,10 @@ def encode_record(kind: int, body: bytes, number: int, durable: int, seed: int) 
 
     Args:
         kind: The record's `RecordKind`.
-        body: Encoded body, at most `BODY_BYTES_MAX`; empty for a mark.
+        body: The encoded body, of at most `BODY_BYTES_MAX` bytes; empty for `RecordKind.MARK`.
         number: The record's number.
         durable: The record number up to which all records are known to be durable.
-        seed: `segment_seed` plus the position of the record in the segment.
+        seed: The checksum seed: `segment_seed()` plus the record's byte offset in the segment.
     """
     seed &= _U32
     head = _HEADER.pack(RECORD_MAGIC, kind, len(body), number, durable, crc32(body, seed))
@@ -215,7 +221,7 @@ def decode_header(data: bytes, seed: int) -> Header | None:
 
     Args:
         data: At least `HEADER_BYTES` bytes.
-        seed: As for `encode_record`.
+        seed: The checksum seed: `segment_seed()` plus the record's byte offset in the segment.
     """
     head = data[: _HEADER.size]
     (checksum,) = _CHECKSUM.unpack_from(data, _HEADER.size)
@@ -299,7 +305,7 @@ def decode_body(data: bytes) -> Body:
 
 
 def _check_numbers(*numbers: object) -> None:
-    """Raise ValueError unless all arguments are non-negative integers."""
+    """Raise ValueError unless all arguments are integers from 0 to `INDEX_MAX`."""
     for number in numbers:
         if type(number) is not int or not 0 <= number <= INDEX_MAX:
             raise ValueError(

@@ -21,7 +21,7 @@ class TornTail:
 
     Attributes:
         segment: Number of the segment.
-        position: Offset in the segment at which the first unreadable record begins.
+        position: Byte offset in the segment at which the first unreadable record begins.
     """
 
     segment: int
@@ -30,19 +30,19 @@ class TornTail:
 
 @frozen
 class Recovered:
-    """The contents of a log: all durable writes, and possibly some later writes.
+    """The contents of a log: all synced writes, and possibly some later unsynced writes.
 
     Attributes:
         hard_state: The term, the vote and the commit index.
         snapshot: The last snapshot, without its data, or None.
         entries: The recovered log entries.
-        torn: Where a torn tail begins, or None.
-        log_id: The random id of the log, or None if there is none yet.
-        last_number: Number of the last record.
+        torn: The position of an incomplete last write that recovery ignored, or None.
+        log_id: The random id of the log, or None if the log has no readable segment yet.
+        last_number: Sequence number of the last record that was read; 0 if there is none.
         segments: The highest entry index in each segment, keyed by segment number in ascending
             order. The value is 0 for a segment without entries.
-        snapshot_record: Number of the record that introduced the snapshot; 0 if that record's
-            segment has been deleted.
+        snapshot_record: Sequence number of the record that first stored the snapshot's marker; 0 if
+            there is no snapshot, or if that record's segment has been deleted.
     """
 
     hard_state: HardState
@@ -63,7 +63,8 @@ class Recovered:
             data: The snapshot's data; None only if there is no snapshot.
             applied: Index up to which the application's own state is durable; 0 if the application
                 has no durable state.
-            trailing: Number of entries covered by the snapshot to keep for slow followers.
+            trailing: Number of entries to keep in the log although the snapshot covers them, so
+                that a slow follower can catch up without a snapshot.
 
         Raises:
             SnapshotMissing: `data` does not match the snapshot that the log refers to.

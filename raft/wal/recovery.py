@@ -1,13 +1,15 @@
 """Recovering a server's state from the bytes of the write-ahead log.
 
-This module is a push parser for segments, and distinguishes a torn tail from corruption. The driver
-feeds the parser the file contents, segment by segment; `raft.wal.replay` applies the records.
+This module parses the log's segment files incrementally, and distinguishes a torn tail from
+corruption. The driver feeds the parser the file contents, segment by segment; `raft.wal.replay`
+applies the records.
 
 An unreadable record is called a hole. Records after a hole are not replayed; they are only searched
 for proof that the hole was once durable. If such proof exists, the log is corrupted. The server
 must not start from a corrupted log, because the server may have acknowledged the lost record. The
-watermark also serves as proof, and is the only possible proof at the end of the log. Without proof,
-the hole is a torn tail: a last write that was never acknowledged.
+watermark file, which records how far the log was durable, also serves as proof. For the log's last
+record, the watermark is the only possible proof. Without proof, the hole is a torn tail: a last
+write that was never acknowledged.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ from raft.wal.replay import Replay
 from raft.wal.watermark import last_watermark
 
 FIRST_SEGMENT_BYTES: Final = PREAMBLE_BYTES + HEADER_BYTES + len(encode_body(Body(HardState())))
-"""Size of a new log's first segment when it contains only the preamble and the first record."""
+"""Size in bytes of a new log's first segment with only its preamble and its first record."""
 
 
 class Recovery:
@@ -50,7 +52,8 @@ class Recovery:
             last durable records cannot be distinguished from a log whose last write was torn.
 
     Attributes:
-        last_segment: Number of the last segment from which a record was read; 0 before the first.
+        last_segment: Number of the last segment from which a record was read; 0 if no record has
+            been read yet.
 
     >>> Recovery().finish().entries
     <Entries >
@@ -90,7 +93,7 @@ class Recovery:
 
         Raises:
             ValueError: The number is not above the previous segment's number.
-            WalCorrupted: As for `feed`.
+            WalCorrupted: A record that was once durable cannot be read.
         """
         if segment <= self._segment:
             raise ValueError(
@@ -188,14 +191,18 @@ class Recovery:
     def _is_in_order(self) -> bool:
         """Return whether the next record should be parsed for replay.
 
-        The result is true if there is no hole. The result is also true for a segment's first
-        record, because a server that restarted after a torn write continues its log in a new
-        segment.
+        The result is true if no unreadable record has been found. The result is also true for a
+        segment's first record, because a server that restarted after a torn write continues its log
+        in a new segment.
         """
         return self._hole is None or self._wants_segment_record
 
     def _open_hole(self) -> None:
-        """Record that the next record is unreadable; later data is searched but not replayed."""
+        """Record that the record at the current position is unreadable.
+
+        The rest of the segment is not replayed, but only searched for proof that the unreadable
+        record was once durable.
+        """
         self._wants_preamble = self._wants_segment_record = False
         if self._hole is None:
             self._hole = TornTail(self._segment, self._position)
@@ -203,13 +210,14 @@ class Recovery:
     def _corrupted(self, reason: str) -> WalCorrupted:
         """Return a `WalCorrupted` error with `reason` and the position of the damage.
 
-        That position is the hole's position if there is a hole, and otherwise the current position.
+        The position is the start of the first unreadable record, if one was found, and otherwise
+        the parser's current position.
         """
         at = self._hole or TornTail(self._segment, self._position)
         return WalCorrupted(at.segment, at.position, reason)
 
     def _end_segment(self) -> None:
-        """Finish a segment: record its size, and treat an incomplete last record as a hole."""
+        """Finish a segment: record its size, and treat an incomplete last record as unreadable."""
         if self._buffer and self._hole is None:
             self._open_hole()
         self._longest = max(self._longest, self._position + len(self._buffer))
@@ -220,7 +228,7 @@ class Recovery:
         self._position += size
 
     def _read_preamble(self) -> None:
-        """Read the first bytes of the segment, which identify its log."""
+        """Parse and verify the segment's preamble: format version, log ID and segment number."""
         self._wants_preamble = False
         preamble = decode_preamble(bytes(self._buffer[:PREAMBLE_BYTES]))
         if preamble is None:
@@ -288,7 +296,7 @@ class Recovery:
         return True
 
     def _replay_record(self, header: Header, body: bytes) -> None:
-        """Apply a record to the state."""
+        """Decode a verified record, and apply its changes to the state recovered so far."""
         is_first = self._is_first
         self._wants_segment_record = self._is_first = False
         self._number, self.last_segment = header.number, self._segment
@@ -310,10 +318,10 @@ class Recovery:
             self._segments[self._segment] = largest
 
     def _search_proof(self) -> None:
-        """Search for a record which proves that the record at the hole was durable.
+        """Search the buffer for a record that proves that the first unreadable record was durable.
 
         Raises:
-            WalCorrupted: There is such a record.
+            WalCorrupted: A later record's header shows that the unreadable record was durable.
         """
         at = 0
         buffer = self._buffer

@@ -48,7 +48,7 @@ class Replay:
         return log.entries(log.first_index, log.last_index)
 
     def begin_at(self, index: int) -> None:
-        """Start the log at `index`; the earlier entries are unknown."""
+        """Reset the replayed log so that it is empty and its next entry has the index `index`."""
         self._log = Log(index - 1)
 
     @property
@@ -57,7 +57,11 @@ class Replay:
         return 0 if self.snapshot is None else self.snapshot.index
 
     def _install(self, snapshot: SnapshotMarker) -> None:
-        """Set the snapshot; drop the log if it contradicts the snapshot, or ends before it."""
+        """Record `snapshot` as the latest snapshot.
+
+        All replayed entries are discarded if they end before the snapshot's index, or if the entry
+        at that index has a different term than the snapshot.
+        """
         self.snapshot = snapshot
         log = self._log
         if snapshot.index > log.base_index and log.term_at(snapshot.index) != snapshot.term:

@@ -17,7 +17,8 @@ from raft.wal.names import WATERMARK, segment_name, snapshot_name, snapshot_name
 from raft.wal.reading import read_log
 from raft.wal.writer import SEGMENT_BYTES, WalWriter
 
-#: Maximum number of watermarks before their file is replaced; limits the file to 640 KiB.
+#: Maximum number of watermarks (records of how far the log is durable) that are appended to the
+#: watermark file before the file is replaced. The limit keeps the file within 640 KiB.
 WATERMARKS_MAX: Final = 1 << 14
 
 
@@ -30,18 +31,19 @@ class WalStorage:
     Args:
         disk: The directory with the files.
         log_id: 16 random bytes, for a new log; an existing log keeps its ID.
-        segment_bytes: Size at which a new segment begins.
-        trailing: Number of entries covered by the snapshot to keep for slow followers.
+        segment_bytes: Size in bytes at which a segment file is full and a new segment is started.
+        trailing: Number of entries to keep in the log although the snapshot covers them, so that a
+            slow follower can catch up without a snapshot.
 
     Raises:
         WalDamaged: Data that was durable is missing or unreadable (`WalCorrupted`,
             `SnapshotMissing`). The server must not start. No file has been changed.
-        WalForeign: A segment belongs to another log, or to a later release.
+        WalForeign: A segment belongs to another log, or has the format of a later release.
 
     Attributes:
         recovered: The contents of the log when it was opened.
         stored: The state that the server starts from.
-        syncs: Number of segment syncs that `write` has performed for `Persist`s, for statistics.
+        syncs: Number of times that `write` has synced a batch of `Persist`s, for statistics.
 
     >>> from random import Random
     >>> from raft import Entries, HardState
@@ -131,7 +133,9 @@ class WalStorage:
         return persists[-1].seq
 
     def close(self) -> None:
-        """Make the last watermark durable, and reject further writes. A second call does nothing.
+        """Close the log, so that further writes are rejected. A second call does nothing.
+
+        The call syncs the watermark file, which records how far the log is durable.
 
         Every completed `write` is durable even if `close` is never called.
         """
@@ -162,7 +166,10 @@ class WalStorage:
         self._replace_watermarks()
 
     def _replace_watermarks(self) -> None:
-        """Start a new watermark file, whose first watermark is durable (rule 5 of `raft.wal`)."""
+        """Replace the watermark file with a synced file that holds only the current watermark.
+
+        The watermark records how far the log is durable (rule 5 of `raft.wal`).
+        """
         disk = self._disk
         if WATERMARK in disk.names():
             disk.delete(WATERMARK)
