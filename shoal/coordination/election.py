@@ -76,7 +76,7 @@ class Election(PublicObject):
     async def leader(self) -> Leader | None:
         """Return the current leader, or None if there is no leader.
 
-        A leader that has died is still returned for up to `ttl` seconds.
+        A leader whose process has died is still returned until the election's `ttl` has passed.
         """
         first = await self._store.read(Range(self._prefix, sort="create", limit=1))
         return _leader({entry.key: entry for entry in expect(first, RangeOk).entries})

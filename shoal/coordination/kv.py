@@ -92,18 +92,21 @@ class KeyValueAPI:
 
         Args:
             prefix: The prefix.
-            everything: Delete every key of the store, instead of those with a prefix.
+            everything: Delete every key in the store. Pass this argument instead of `prefix`.
         """
         check_deletion(prefix, everything=everything)
         return expect(await self._backend.write(DeleteRange(prefix or "")), DeleteOk).count
 
     async def list(self, prefix: str = "", *, stale: bool = False) -> Sequence[Entry]:
-        """Return the entries whose keys begin with a prefix, in key order and at one revision."""
+        """Return the entries whose keys begin with `prefix`, sorted by key.
+
+        All entries are read at the same store revision.
+        """
         entries, _ = await self._backend.select(Range(check_text("prefix", prefix)), stale=stale)
         return entries
 
     async def keys(self, prefix: str = "", *, separator: str = "") -> Sequence[str]:
-        """Return the keys that begin with a prefix, in order and at one revision.
+        """Return the keys that begin with `prefix`, sorted, and read at the same store revision.
 
         Args:
             prefix: The prefix.
@@ -138,7 +141,7 @@ class KeyValueAPI:
             item for each operation that ran.
 
         Raises:
-            Conflict: The `if_revision` of an operation is not the key's revision.
+            Conflict: The `if_revision` of an operation differs from its key's `mod_revision`.
             ResponseTooLarge: The transaction was applied, but it read more than about 1 MiB.
         """
         when = tuple(when)

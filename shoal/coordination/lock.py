@@ -155,7 +155,7 @@ class Lock(Acquirable[Hold]):
 
     @property
     def is_held(self) -> bool:
-        """Whether the hold is valid now. Any thread may read this."""
+        """Whether the lock is currently held. Any thread may read this property."""
         acquisition = self._resource.current(_current_task())
         return acquisition is not None and acquisition.is_held
 
@@ -168,9 +168,9 @@ class Lock(Acquirable[Hold]):
     async def acquire(self, *, timeout: float | None = None) -> bool:
         """Wait to acquire the lock, and return whether it was acquired.
 
-        Call `release` after each successful call.
+        Call `release` once for each call of `acquire` that returned True.
 
-        The caller is not interrupted if the hold is lost. Check `is_held`, or use `wait_lost`.
+        The caller is not interrupted if the lock is lost. Check `is_held`, or use `wait_lost`.
 
         Args:
             timeout: Seconds to wait; 0 for a single attempt. The default is the `timeout` with
@@ -185,14 +185,14 @@ class Lock(Acquirable[Hold]):
 
     @renamed_argument("within", "timeout")
     async def release(self, timeout: float | None = None) -> None:
-        """Release a hold that `acquire` has granted.
+        """Release the lock after a successful call of `acquire`.
 
         Args:
-            timeout: Seconds to wait for the store's acknowledgement; by default the `ttl`. After
-                the timeout, the release continues in the background.
+            timeout: Seconds to wait for the store to acknowledge the release; by default the lock's
+                `ttl`. After the timeout, the release continues in the background.
 
         Raises:
-            LockLost: The hold was lost before this call.
+            LockLost: The lock was lost before this call.
             RuntimeError: The lock was not acquired by `acquire`, or was already released.
         """
         timeout = check_timeout(timeout)

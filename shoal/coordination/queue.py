@@ -133,8 +133,9 @@ class Queue(PublicObject):
         """Return a context manager that waits for the oldest available job, and yields it.
 
         The job is deleted when the block ends normally. If the block raises an exception or the
-        worker dies, the job becomes available again at its original position. If the claim on the
-        job is lost, the block ends with `LockLost`, as the block of a lost lock does.
+        worker dies, the job becomes available again at its original position. If the worker loses
+        its claim on the job, for example because the queue's `ttl` expires during an outage, the
+        block ends with `LockLost`.
 
         Args:
             timeout: Seconds to wait for a job before `LockTimeout` is raised; 0 for a single

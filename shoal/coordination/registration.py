@@ -156,7 +156,8 @@ class Registration(PublicObject):
     def is_registered(self) -> bool:
         """Whether the key is currently registered for this process.
 
-        The value is false during an outage.
+        The property is false while the key is missing, or may have expired because the store is
+        unreachable.
         """
         keeper = self._keepers.get(None)
         return keeper is not None and keeper.is_registered
@@ -164,7 +165,7 @@ class Registration(PublicObject):
     async def update(self, value: bytes) -> None:
         """Replace the key's value.
 
-        The new value is also used when the key is written again after an outage.
+        The new value is also used if the key expires during an outage and is then written again.
 
         Raises:
             RuntimeError: The registration's `with` block is not active.

@@ -314,7 +314,7 @@ class View(Cache[_T], PublicObject):
         """Wait until `revision` is greater than `after`, and return the new revision.
 
         Raises:
-            TimeoutError: Nothing changed within `timeout` seconds.
+            TimeoutError: The view's revision did not exceed `after` within `timeout` seconds.
             NotRunning: The view's block has ended, or its node has stopped.
         """
         check_count("after", after, 0)

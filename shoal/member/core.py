@@ -383,7 +383,7 @@ class MemberCore(Running):
     async def update_address(self, advertise: str | None = None) -> None:
         """Announce a new address for this member, without leaving the cluster.
 
-        The member keeps its member list and its events.
+        The member keeps its member list, and its event streams stay open.
 
         Serf and Consul agents accept a new address only from a member that has left. If the cluster
         includes such agents, leave and start a new member instead.

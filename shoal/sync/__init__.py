@@ -1,4 +1,4 @@
-"""Members and nodes without asyncio: for Flask, Django, scripts and threads.
+"""The blocking API of Shoal, for code without asyncio: Flask, Django, scripts and threads.
 
     with shoal.sync.Member("web1", join=["db.internal"]) as member:
         member.fire("deploy", b"v1.2")

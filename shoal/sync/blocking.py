@@ -1,4 +1,4 @@
-"""Runs an asyncio object on the background thread, for callers in ordinary threads."""
+"""Blocking wrappers that run an asyncio member, node or client on the background I/O thread."""
 
 from __future__ import annotations
 
@@ -17,8 +17,9 @@ from shoal.errors import NotRunning
 
 __all__ = ["BlockingWrapper", "Items", "timeout"]
 
-#: Seconds that a daemon thread waits before it raises an error caused by the end of a `with` block.
-#: The program may exit during the wait, in which case no traceback is printed.
+#: The time in seconds that a daemon thread sleeps before raising an error, if its call failed
+#: because another thread stopped the member, node or client. If the program exits during the sleep,
+#: no traceback is printed.
 EXIT_TIME = 0.5
 
 _T = TypeVar("_T")
@@ -47,17 +48,17 @@ def timeout(seconds: float | None) -> Iterator[None]:
 
 
 def has_deadline() -> bool:
-    """Return whether the caller is inside a `timeout` block."""
+    """Return whether an enclosing `with timeout(...)` block has set a deadline."""
     return _deadline.get() is not None
 
 
 class BlockingWrapper(PublicObject, Generic[_Original]):
-    """Runs an asyncio object that has `start` and `stop` coroutines.
+    """A blocking wrapper that runs an asyncio object on the background I/O thread.
 
     Any thread may use the wrapper.
 
     Args:
-        original: The asyncio object.
+        original: The asyncio object to wrap, which must have `start` and `stop` coroutines.
     """
 
     def __init__(self, original: _Original) -> None:
@@ -76,12 +77,15 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         self.stop()
 
     def start(self) -> None:
-        """Start without a `with` block, and return after the first join attempt.
+        """Start the member, node or client without a `with` block.
+
+        A member or node returns after its first attempt to join the cluster.
 
         An object that is still running when the process exits is stopped automatically.
 
         Raises:
-            CannotStart: The address or the directory can't be used, or the tags are too large.
+            CannotStart: The bind address or the data directory cannot be used, or the member's tags
+                are too large.
             RuntimeError: The object is already running.
         """
         original: Any = self._original
@@ -100,9 +104,10 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         atexit.register(self._stop_at_exit)
 
     def stop(self) -> None:
-        """Stop the member or node, as exiting a `with` block does.
+        """Stop the member, node or client, as exiting a `with` block does.
 
-        On a server, this method calls `close`. On any other member, this method calls `leave`.
+        On a server (a node with a directory), this method calls `close`. On any other member or
+        node, this method calls `leave`.
 
         A server remains a member of the cluster, because it is expected to restart.
         """
@@ -110,7 +115,7 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         self._finish(original.stop)
 
     def _finish(self, end: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Stop the asyncio object, and release the background thread.
+        """Stop the wrapped object by running `end()`, and release the background I/O thread.
 
         A second call does nothing.
         """
@@ -130,11 +135,12 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         self.stop()
 
     def _cut_off(self, error: Exception) -> None:
-        """Suspend a daemon thread whose call failed because the program is exiting.
+        """Delay the error of a failed call if the program is exiting or may be about to exit.
 
-        Python stops daemon threads silently at exit, so the thread must not print a traceback
-        first. If the call failed because a `with` block has ended, the program may be about to
-        exit. In that case, the thread sleeps for `EXIT_TIME` seconds.
+        The delay keeps a daemon thread from printing a traceback just before Python stops the
+        thread at exit. If the `atexit` handler has begun to stop the wrapped object, any other
+        calling thread blocks forever. If the wrapped object was stopped in another way, such as by
+        the end of its `with` block, a calling daemon thread sleeps for `EXIT_TIME` seconds.
         """
         if self._last_thread not in {0, get_ident()}:
             Event().wait()
@@ -142,7 +148,10 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
             time.sleep(EXIT_TIME)
 
     def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        """Run a coroutine on the background thread, and return its result; Ctrl-C cancels it."""
+        """Run a coroutine on the background thread, and return its result.
+
+        Ctrl-C, or the expiry of an enclosing `timeout` block, cancels the coroutine.
+        """
         until = _deadline.get()
         try:
             try:
@@ -160,7 +169,7 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
     def _clean_up(self, work: Coroutine[Any, Any, None]) -> bool:
         """Run a cleanup coroutine without the time limit of any enclosing `timeout` block.
 
-        Return False if the asyncio object has already stopped.
+        Return True if the coroutine completed, and False if the wrapped object has already stopped.
         """
         engine = self._engine
         if engine is None:
@@ -211,7 +220,7 @@ class _Stream(Protocol[_T_co]):
 
 
 class Items(PublicObject, Generic[_T]):
-    """A blocking iterator.
+    """A blocking iterator over an asynchronous stream, such as events or query responses.
 
     If several threads share the iterator, each item is delivered to only one thread.
     """

@@ -14,14 +14,19 @@ from shoal.sync.store import StoreMethods
 
 _T = TypeVar("_T")
 
-#: The code objects of the client methods that await only the backend's `read` or `write`.
+#: The code objects of the `Client` methods that may start on the calling thread instead of the
+#: background I/O thread, because they await only the store backend's `read` or `write`.
 _REQUESTS = frozenset(
     getattr(client.Client, name).__code__ for name in ("get", "put", "delete", "transact")
 )
 
 
 class Client(StoreMethods[client.Client]):
-    """A client with the key, watch, lock and recipe methods of `shoal.sync.Node`; see `connect`."""
+    """A blocking client of a Shoal or etcd key-value store; see `connect`.
+
+    The client has the same methods as `shoal.sync.Node` for keys, watches, locks and the other
+    coordination recipes.
+    """
 
     def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
         store = self._original._backend

@@ -1,4 +1,7 @@
-"""Locks and semaphores for threads. A `with` block is not interrupted when its hold is lost."""
+"""Distributed locks and semaphores with a blocking API.
+
+A `with` block is not interrupted when its lock or semaphore permit is lost.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,10 @@ _Handle = TypeVar("_Handle", bound=Hold)
 
 
 class Acquirable(PublicObject, Generic[_Handle]):
-    """A reusable context manager; each `with` block has its own hold."""
+    """A reusable context manager that acquires a lock, a semaphore permit or a queued job.
+
+    Each `with` block makes a separate acquisition, and releases it on exit.
+    """
 
     def __init__(
         self,
@@ -87,8 +93,9 @@ class Acquirable(PublicObject, Generic[_Handle]):
 class Lock(Acquirable[Hold]):
     """A distributed lock: see `Node.lock`. It is reusable, and threads may share it.
 
-    `is_held`, `fencing`, `wait_lost` and `release` refer to the calling thread's own hold. If the
-    thread has no hold, they refer to the oldest active hold that was acquired through this object.
+    A hold is one acquisition of the lock. `is_held`, `fencing`, `wait_lost` and `release` refer to
+    the calling thread's own hold. If the thread has no hold, they refer to the oldest active hold
+    that was acquired through this object.
     """
 
     def __init__(self, wrapper: BlockingWrapper[Any], original: lock.Lock) -> None:
@@ -101,7 +108,7 @@ class Lock(Acquirable[Hold]):
 
     @property
     def is_held(self) -> bool:
-        """Whether the hold is valid now. Any thread may read this."""
+        """Whether the lock is currently held. Any thread may read this property."""
         acquisition = self._resource.current(threading.get_ident())
         return acquisition is not None and acquisition.is_held
 
@@ -114,9 +121,9 @@ class Lock(Acquirable[Hold]):
     def acquire(self, *, timeout: float | None = None) -> bool:
         """Wait to acquire the lock, and return whether it was acquired.
 
-        Call `release` after each successful call.
+        Call `release` once for each call of `acquire` that returned True.
 
-        The caller is not interrupted if the hold is lost. Check `is_held`, or use `wait_lost`.
+        The caller is not interrupted if the lock is lost. Check `is_held`, or use `wait_lost`.
 
         Args:
             timeout: Seconds to wait; 0 for a single attempt. The default is the `timeout` with
@@ -126,14 +133,14 @@ class Lock(Acquirable[Hold]):
         return self._acquire(self._resource.request(threading.get_ident(), is_block=False), timeout)
 
     def release(self, timeout: float | None = None) -> None:
-        """Release a hold that `acquire` has granted.
+        """Release the lock after a successful call of `acquire`.
 
         Args:
-            timeout: Seconds to wait for the store's acknowledgement; by default the `ttl`. After
-                the timeout, the release continues in the background.
+            timeout: Seconds to wait for the store to acknowledge the release; by default the lock's
+                `ttl`. After the timeout, the release continues in the background.
 
         Raises:
-            LockLost: The hold was lost before this call.
+            LockLost: The lock was lost before this call.
             RuntimeError: The lock was not acquired by `acquire`, or was already released.
         """
         timeout = check_timeout(timeout)
@@ -157,4 +164,4 @@ class Lock(Acquirable[Hold]):
 
 
 class Semaphore(Lock):
-    """A distributed semaphore: see `Node.semaphore`. Each hold is one permit."""
+    """A distributed semaphore: see `Node.semaphore`. Each acquisition takes one permit."""

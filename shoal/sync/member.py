@@ -44,7 +44,7 @@ class Responses(Items[QueryAnswered]):
 
 
 class MemberMethods(BlockingWrapper[_Original]):
-    """The methods that members and nodes share."""
+    """The blocking gossip and membership methods that `Member` and `Node` share."""
 
     @property
     def name(self) -> str:
@@ -81,7 +81,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         return self._call(lambda: self._original.known)
 
     def leave(self) -> None:
-        """Finish sending queued events, announce that this member is leaving, and then close.
+        """Finish broadcasting queued user events, announce that this member is leaving, and close.
 
         If a member closes without leaving, the other members report it as failed. This call takes
         longer if many events are queued. Cancelling this call, or calling `close`, discards the
@@ -149,7 +149,7 @@ class MemberMethods(BlockingWrapper[_Original]):
     def update_address(self, advertise: str | None = None) -> None:
         """Announce a new address for this member, without leaving the cluster.
 
-        The member keeps its member list and its events.
+        The member keeps its member list, and its event streams stay open.
 
         Serf and Consul agents accept a new address only from a member that has left. If the cluster
         includes such agents, leave and start a new member instead.

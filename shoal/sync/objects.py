@@ -52,7 +52,10 @@ class Replicated(Generic[_T]):
     def call(
         self, method: Callable[Concatenate[_T, _P], _R], /, *args: _P.args, **kwargs: _P.kwargs
     ) -> _R:
-        """Call a method, and return its result or raise its exception; see `shoal.Replicated`."""
+        """Call a method of the replicated object, and return its result or raise its exception.
+
+        See `shoal.Replicated` for details.
+        """
         caller = self._caller
         found, request = caller.encode(method, args, kwargs, stale=False)
         result: _R = caller.decode(found, self._run(caller.send(found, request, stale=False)))

@@ -1,4 +1,4 @@
-"""Watches, elections, queues, barriers, registrations and views for threads."""
+"""The blocking versions of watches, elections, queues, barriers, registrations and views."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class Election(_Blocking[election.Election]):
     def leader(self) -> Leader | None:
         """Return the current leader, or None if there is no leader.
 
-        A leader that has died is still returned for up to `ttl` seconds.
+        A leader whose process has died is still returned until the election's `ttl` has passed.
         """
         return self._wrapper._run(self._original.leader())
 
@@ -101,8 +101,9 @@ class Queue(_Blocking[queue.Queue]):
         """Return a context manager that waits for the oldest available job, and yields it.
 
         The job is deleted when the block ends normally. If the block raises an exception or the
-        worker dies, the job becomes available again at its original position. If the claim on the
-        job is lost, the block ends with `LockLost`, as the block of a lost lock does.
+        worker dies, the job becomes available again at its original position. If the worker loses
+        its claim on the job, for example because the queue's `ttl` expires during an outage, the
+        block ends with `LockLost`.
 
         Args:
             timeout: Seconds to wait for a job before `LockTimeout` is raised; 0 for a single
@@ -152,14 +153,15 @@ class Registration(_Blocking[registration.Registration]):
     def is_registered(self) -> bool:
         """Whether the key is currently registered for this process.
 
-        The value is false during an outage.
+        The property is false while the key is missing, or may have expired because the store is
+        unreachable.
         """
         return self._original.is_registered
 
     def update(self, value: bytes) -> None:
         """Replace the key's value.
 
-        The new value is also used when the key is written again after an outage.
+        The new value is also used if the key expires during an outage and is then written again.
 
         Raises:
             RuntimeError: The registration's `with` block is not active.
@@ -203,7 +205,7 @@ class View(view.Cache[_T], PublicObject):
         """Wait until `revision` is greater than `after`, and return the new revision.
 
         Raises:
-            TimeoutError: Nothing changed within `timeout` seconds.
+            TimeoutError: The view's revision did not exceed `after` within `timeout` seconds.
             NotRunning: The view's block has ended, or its node has stopped.
         """
         check_count("after", after, 0)

@@ -1,4 +1,4 @@
-"""The methods of a store for programs without asyncio; see `shoal.coordination.api`."""
+"""The blocking versions of the key-value store's methods; see `shoal.coordination.api`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _Original = TypeVar("_Original", bound=CoordinationAPI)
 
 
 class StoreMethods(BlockingWrapper[_Original]):
-    """The keys and recipes of a store, with blocking calls."""
+    """Blocking methods for a store's keys, watches, locks and other coordination recipes."""
 
     def get(self, key: str, *, stale: bool = False) -> Entry | None:
         """Return a key's entry, which includes `value` and `mod_revision`; None for a missing key.
@@ -68,17 +68,20 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Args:
             prefix: The prefix.
-            everything: Delete every key of the store, instead of those with a prefix.
+            everything: Delete every key in the store. Pass this argument instead of `prefix`.
         """
         everything = check_deletion(prefix, everything=everything)
         return self._run(self._original.delete_all(prefix, everything=everything))
 
     def list(self, prefix: str = "", *, stale: bool = False) -> Sequence[Entry]:
-        """Return the entries whose keys begin with a prefix, in key order and at one revision."""
+        """Return the entries whose keys begin with `prefix`, sorted by key.
+
+        All entries are read at the same store revision.
+        """
         return self._run(self._original.list(prefix, stale=stale))
 
     def keys(self, prefix: str = "", *, separator: str = "") -> Sequence[str]:
-        """Return the keys that begin with a prefix, in order and at one revision.
+        """Return the keys that begin with `prefix`, sorted, and read at the same store revision.
 
         Args:
             prefix: The prefix.
@@ -105,7 +108,7 @@ class StoreMethods(BlockingWrapper[_Original]):
             item for each operation that ran.
 
         Raises:
-            Conflict: The `if_revision` of an operation is not the key's revision.
+            Conflict: The `if_revision` of an operation differs from its key's `mod_revision`.
             ResponseTooLarge: The transaction was applied, but it read more than about 1 MiB.
         """
         return self._run(self._original.transact(*operations, when=when, otherwise=otherwise))
