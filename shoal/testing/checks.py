@@ -25,7 +25,8 @@ class Checks:
     """The checks of a `Cluster`.
 
     A pattern is a regular expression that is searched for in each printed line. The value of a
-    match is its first group, or the whole match if the pattern has no group.
+    match is the text of the pattern's first capture group, or the whole match if the pattern has no
+    group.
 
     Attributes:
         printed: The lines that the programs wrote to standard output, in order.
@@ -43,7 +44,10 @@ class Checks:
         self._in_time: int | None = None
 
     def found(self, pattern: str, *, groups: bool = False) -> list[Any]:
-        """Return the value of each match of a pattern in the printed lines, in order.
+        """Search each printed line for `pattern`, and return the matches in order.
+
+        Each item is the text of the first capture group, or the whole match if the pattern has no
+        group.
 
         Args:
             pattern: A regular expression.
@@ -52,12 +56,15 @@ class Checks:
         return _Found(pattern, self.printed, groups=groups)
 
     def check_once(self, pattern: str, *, of: Iterable[object] | None = None) -> None:
-        r"""Assert that no two printed lines match `pattern` with the same value.
+        r"""Assert that `pattern` does not capture the same value in two printed lines.
+
+        The value is the first capture group, or the whole match if the pattern has no group.
 
         Unless `of` is given, at least one line must match.
 
         Args:
-            pattern: Matches a completed job, such as `r"does job (\d+)"`.
+            pattern: A regular expression for the line that reports a completed job, such as
+                `r"does job (\d+)"`.
             of: The values that must all be printed. By default, no particular value is required.
         """
         counts = Counter(self.found(pattern))
@@ -83,14 +90,17 @@ class Checks:
         timeout: float | None = None,
         within: float = 30.0,
     ) -> None:
-        r"""Assert that no acknowledged value is lost: each printed value must occur in `among`.
+        r"""Assert that no acknowledged value is lost.
+
+        Each value that `pattern` captures in the printed lines must occur in `among`.
 
         Lines that are printed after `cluster.run` has returned are ignored.
 
         Args:
-            pattern: Matches an acknowledgement, such as `r"accepts (\S+)"`.
-            among: The values that exist, such as `cluster.found(r"ships (\S+)")`. The default is
-                the store's keys, which are read once all replicas agree.
+            pattern: A regular expression for the line that acknowledges a value, such as
+                `r"accepts (\S+)"`.
+            among: The values that were not lost, such as `cluster.found(r"ships (\S+)")`. The
+                default is the store's keys, which are read once all replicas agree.
             timeout: Virtual seconds to wait for all acknowledged values to appear in `among`; 30 by
                 default.
             within: An alias of `timeout`.
@@ -119,7 +129,7 @@ class Checks:
         """Assert that the replicas of all `shoal.Node` servers become identical.
 
         Args:
-            timeout: Virtual seconds to wait; 30 by default.
+            timeout: Virtual seconds to wait for the replicas to become identical; 30 by default.
             within: An alias of `timeout`.
         """
         until = self._world.network.now + (within if timeout is None else timeout)
@@ -168,20 +178,22 @@ class Checks:
         r"""Assert mutual exclusion: no two processes hold the same resource at the same time.
 
         A process holds a resource from a line that matches `begins` until a line that matches
-        `ends`, or until the process dies. Time during which the process is paused is excluded. The
-        first 0.1 s after a pause is also excluded, because the process cannot yet know that it has
-        lost a lock. The first 0.1 s after a process acquires the resource is excluded as well. If
-        the patterns have a group, the threads and tasks of one process are also checked.
+        `ends`, or until the process dies. A process does not count as a holder while it is paused,
+        or in the first 0.1 s after it acquires the resource. Nor does a process count in the first
+        0.1 s after a pause, because the process cannot yet know that it has lost a lock. If both
+        patterns have a capture group, mutual exclusion is also checked between the threads and
+        tasks of each process.
 
         Args:
             begins: Matches the line that reports the acquisition of a resource, such as
-                `r"leads (\w+)"` or `"leads"`. A group must capture the resource, not the holder.
-            ends: Matches the line that reports the release of a resource. Print that line before
-                the lock is released, in a `finally` block inside the lock's block, because the
-                block is cancelled when the lock is lost.
+                `r"leads (\w+)"` or `"leads"`. If the pattern has a capture group, the group must
+                capture the resource's name, not the holder's name.
+            ends: Matches the line that reports the release of a resource. Print the line before the
+                lock is released. Use a `finally` clause inside the lock's `async with` block,
+                because the `async with` block is cancelled when the lock is lost.
             step: Seconds for which two processes may hold the same resource without failing the
-                check. If the program is not cancelled but checks `lock.is_held` before each step,
-                pass the duration of its longest step.
+                check. If the program detects a lost lock by checking `lock.is_held` before each
+                unit of work, pass the duration of the longest unit of work.
 
         Raises:
             ValueError: `begins` matches the name of the holder instead of the resource.
@@ -206,14 +218,15 @@ class Checks:
     def check_at_most(self, most: int, begins: str, ends: str, *, step: float = 0.0) -> None:
         r"""Assert a concurrency limit: at most `most` activities are in progress at the same time.
 
-        Pauses are treated as in `check_one_holder`.
+        An activity is not counted while its process is paused, or in the first 0.1 s after the
+        activity begins or its process resumes.
 
         Args:
             most: The maximum number of concurrent activities.
             begins: Matches the start of one activity, such as `r"begins (\w+)"`. If the pattern has
                 no group, each process counts as at most one activity.
             ends: Matches the end of the same activity.
-            step: See `check_one_holder`.
+            step: Seconds for which the limit may be exceeded; see `check_one_holder`.
         """
         active: list[Span] = []
         for span in sorted(self._holders(begins, ends).spans, key=lambda span: span.since):
@@ -231,8 +244,8 @@ class Checks:
 
         Args:
             request: The operation as an input of the linearizability model; see `kvstore.testing`.
-            work: Performs the operation and returns its result. If `work` raises, the operation may
-                or may not have taken effect.
+            work: An awaitable that performs the operation and returns the operation's result. If
+                `work` raises, the operation may or may not have taken effect.
         """
         here = HERE.get()
         client = "test" if here is None else f"{here.process.host}.{here.process.life}"
@@ -267,7 +280,7 @@ class Checks:
     def _lines(self, pattern: str, value: str | None = None) -> list[Event]:
         """Return the printed lines that match `pattern`.
 
-        If `value` is not None, return only the lines whose match has that value.
+        If `value` is not None, return only the lines in which `pattern` captures `value`.
         """
         return [
             line
@@ -304,7 +317,7 @@ class Checks:
 
 
 class _Found(list[Any]):
-    """The values of a pattern in the lines that have been printed so far."""
+    """The list that `Checks.found` returns: the matches of a pattern in the printed lines."""
 
     def __init__(self, pattern: str, lines: list[str], *, groups: bool) -> None:
         matches = [match for line in lines if (match := re.search(pattern, line))]

@@ -28,7 +28,7 @@ from shoal.testing.sim.thread import current as current_thread
 from shoal.testing.sim.trace import Kind
 from shoal.testing.sim.world import World
 
-#: The methods that do nothing unless the test awaits them.
+#: The names of the coroutine methods of `Cluster`. A test fails if it calls one without `await`.
 _COROUTINES = ("run", "check_kept", "check_copies", "check_progress")
 
 
@@ -41,7 +41,7 @@ class Cluster(Checks):
         printed: The lines that the programs wrote to standard output, in order.
         story: The time, host and text of each event: faults, output, starts and exits.
         hosts: The names of the hosts: "n1", "n2" and so on.
-        faults: The planned faults.
+        faults: The faults that the calls of `run` have scheduled so far.
         has_run: Whether `run` has been called.
     """
 
@@ -73,7 +73,7 @@ class Cluster(Checks):
         return self._world.network.now
 
     def directory(self, host: str) -> Path:
-        """Return a host's own directory, in which its processes start.
+        """Return a host's private directory, the initial working directory of its processes.
 
         The test can put files there before `run`, and read the program's files afterwards. The
         directory is deleted when the test function returns.
@@ -110,13 +110,15 @@ class Cluster(Checks):
             main: An async or blocking function. Each process imports its own copy of the program.
             virtual_minutes: The duration of the run, in minutes of virtual time. The last 30
                 seconds have no faults.
-            arguments: Returns the arguments of `main` for a host. The host has a `name`, an IP
-                `address`, a `directory`, `peers` (the names of the other hosts) and `others` (the
-                addresses that a `Node` joins). The arguments are also in `sys.argv`, and a
-                `main(argv)` receives the arguments as a list. By default, parameters called `name`,
-                `address` or `bind`, and `others` or `join` receive the host's name, its address and
-                the other hosts' addresses.
-            environment: Returns additional environment variables for a host.
+            arguments: A function that takes a host and returns the arguments of `main` on that
+                host. The host has a `name`, an IP `address`, a `directory`, `peers` (the names of
+                the other hosts) and `others` (the addresses that a `Node` joins). The arguments are
+                also put in `sys.argv`. A function with the signature `main(argv)` receives the
+                arguments as one list. By default, a parameter of `main` called `name` receives the
+                host's name, `address` or `bind` receives the host's address, and `others` or `join`
+                receives the other hosts' addresses.
+            environment: A function that takes a host and returns additional environment variables
+                for the host's processes.
             merge_stderr: Treat lines on standard error, where `logging` writes by default, as
                 printed lines.
 
@@ -211,7 +213,7 @@ class Cluster(Checks):
                     work.close()
 
     def _capture(self, part: Part, text: str, is_error: bool, speaker: int | None = None) -> None:
-        """Record the output of a program."""
+        """Add a program's output to the trace, one event per line."""
         world = self._world
         speaker = self._speaker() if speaker is None else speaker
         # the output appears after the blocking call, unless the process dies

@@ -9,7 +9,7 @@ from shoal.errors import ShoalError
 
 _INJECT: Final = "pass the operation to the program as a function, so that the test can replace it"
 
-#: The features that cannot be simulated, and the advice for each feature.
+#: Maps each feature that cannot be simulated to the advice in its `CannotSimulate` message.
 _ADVICE: Final = {
     "a blocking call in an async function": "await the asynchronous equivalent, or run the call "
     "with `asyncio.to_thread`",
@@ -76,7 +76,10 @@ def refuse(what: str, loop: Any = None, *, where: str = "") -> NoReturn:
 
 
 def is_operational(error: BaseException) -> bool:
-    """Return whether a fault can cause this error in a correct program."""
+    """Return whether an injected fault can cause `error` in a correct program.
+
+    For an exception group, return whether a fault can cause every exception in the group.
+    """
     if isinstance(error, BaseExceptionGroup):
         return all(map(is_operational, error.exceptions))
     return isinstance(
@@ -88,7 +91,10 @@ def is_operational(error: BaseException) -> bool:
 
 
 def describe(error: BaseException) -> str:
-    """Return the type and first line of an error, or of each error of a group."""
+    """Return an exception's type name and the first line of its message.
+
+    For an exception group, join the distinct descriptions of the group's exceptions.
+    """
     if isinstance(error, BaseExceptionGroup):
         return "; ".join(dict.fromkeys(map(describe, error.exceptions)))
     return f"{type(error).__name__}: {error}".partition("\n")[0]

@@ -1,4 +1,4 @@
-"""Derives from the trace which process holds each resource, and for how long."""
+"""Determines from the programs' output when each simulated process holds a lock or resource."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from attrs import frozen
 
 from shoal.testing.sim.trace import ENDINGS, Event, Kind
 
-#: The grace period in seconds in which a resumed process must notice that it lost a lock during the
-#: pause.
+#: The time in seconds, after a process acquires a resource or resumes from a pause, during which
+#: the process does not count as a holder. A resumed process needs this time to notice a lost lock.
 NOTICE: Final = 0.1
 
 
 def named(match: re.Match[str]) -> str:
-    """Return the value of a match: its first group, or the whole match if there is none."""
+    """Return the first group of a regular expression match, or else the whole matched text."""
     return match[0] if not match.re.groups or match[1] is None else match[1]
 
 
@@ -25,9 +25,9 @@ class Span:
     """A period in which a running process holds a resource.
 
     Attributes:
-        what: The resource.
-        since: The start of the period.
-        until: The end of the period.
+        what: The resource's name, as extracted from the output line.
+        since: The start of the period, in virtual seconds.
+        until: The end of the period, in virtual seconds.
         line: The output line in which the process announced that it holds the resource.
     """
 
@@ -43,7 +43,11 @@ class Span:
 
 
 class Holders:
-    """The periods in which each process holds a resource, excluding pauses."""
+    """The periods in which each process holds a resource, excluding the process's pauses.
+
+    A period starts `NOTICE` seconds after an output line that matches the regular expression
+    `begins`. The period ends at a line that matches `ends`, or when the process ends.
+    """
 
     def __init__(self, begins: str, ends: str, events: Iterable[Event], now: float) -> None:
         self._begins, self._ends = re.compile(begins), re.compile(ends)
@@ -85,17 +89,20 @@ class Holders:
                     self.spans.append(Span(what, since, at, line))
 
     def are_named(self) -> bool:
-        """Return whether every resource name contains the name of its holder."""
+        """Return whether every resource name contains the host name of the resource's holder."""
         return all(re.search(rf"\b{re.escape(span.host)}\b", span.what) for span in self.spans)
 
 
 def overlap_within_process(  # noqa: C901 - one pass over the trace
     begins: str, ends: str, events: Iterable[Event], notice: float
 ) -> tuple[Span, Span] | None:
-    """Return two periods in which threads or tasks of one process hold the same resource.
+    """Find two threads or tasks of one process that hold the same resource at the same time.
 
-    A period is checked only if one thread prints both its `begins` line and its `ends` line. Lines
-    from different threads may describe the whole process instead of one thread.
+    Return the two periods if they overlap by more than `notice` seconds, and otherwise None.
+
+    A period is checked only if the same thread or task prints both the line that matches `begins`
+    and the line that matches `ends`. If different threads print the two lines, the holder may be
+    the whole process instead of one thread.
     """
     begin, end = re.compile(begins), re.compile(ends)
     if not (begin.groups and end.groups):

@@ -1,6 +1,7 @@
 """An optional pytest plugin: `pytest -p shoal.testing.plugin --shoal-seeds 200`.
 
-It adds command-line options, and prints the summary of each simulated test after the session.
+The plugin adds command-line options. At the end of the pytest run, the plugin prints the summary of
+seeds and faults for each simulated test that passed.
 """
 
 from __future__ import annotations

@@ -11,19 +11,20 @@ from shoal.testing.patches.imports import is_program_file, is_python, is_shoal
 from shoal.testing.patches.state import Change
 from shoal.testing.patches.threads import locks
 
-#: The name prefix of the simulator's modules. Their aliases are not patched, because the simulator
-#: must call the original functions.
+#: The name prefix of the simulator's modules. References to patched functions in these modules are
+#: left unchanged, because the simulator must call the original functions.
 _SIMULATOR = "shoal.testing."
 
 
 def aliases(modules: Iterable[object], fakes: Mapping[int, object]) -> Iterator[Change]:
     """Return the patches for the globals and default arguments that refer to patched objects.
 
-    In the standard library and in Shoal, only the aliases of clocks and of `fsync` are replaced.
+    In the modules of the standard library and of Shoal, a global is replaced only if it refers to a
+    function of the `time` module, to `fsync` or to `fdatasync`.
 
     Args:
         modules: The modules to search.
-        fakes: The replacements, by the `id` of each original.
+        fakes: Maps the `id()` of each patched object to the object's replacement.
     """
     for module in modules:
         if not issubclass(type(module), ModuleType):

@@ -21,8 +21,8 @@ from shoal.testing.sim.thread import current
 #: The value of `time.time()` at the start of a simulation: 2026-01-01 00:00 UTC.
 EPOCH: Final = 1767225600
 
-#: When a program has read the clock this many times at one instant, the clock advances by one
-#: microsecond for each of those readings, so that a busy wait ends.
+#: When a program has read the clock `LOOKS` times without virtual time advancing, the program's
+#: clock advances by `LOOKS` microseconds, so that a busy-wait loop terminates.
 LOOKS: Final = 1000
 
 
@@ -65,7 +65,7 @@ def _monotonic_ns() -> int:
 
 
 def sleep(seconds: float) -> None:
-    """Block the running thread, or the process's event loop, for some virtual seconds."""
+    """Simulate `time.sleep`: block the calling thread or event loop in virtual time."""
     here, thread = HERE.get(), current()
     assert here is not None
     if seconds < 0:

@@ -1,7 +1,8 @@
 """`asyncio.run` and related functions inside a simulation.
 
 All programs share the simulation's event loop. Each program may treat the loop as its own: run it,
-stop it, close it and list its tasks. The program's thread waits while the loop runs its coroutine.
+stop it, close it and list its tasks. A thread that calls `asyncio.run` blocks while the shared loop
+runs the coroutine that the thread passed.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ async def _result(work: Awaitable[_T]) -> _T:
 
 
 async def _run_task(work: Awaitable[_T], tasks: Tasks, context: Context) -> _T:
-    """Run the main task of an `asyncio.run`."""
+    """Run `work` as the main task of a simulated `asyncio.run`; collect new tasks in `tasks`."""
 
     async def main() -> Any:
         try:
@@ -141,7 +142,8 @@ def _all_tasks(loop: object = None) -> set[asyncio.Task[Any]]:  # noqa: ARG001 -
 class LoopLocals:
     """Gives each process its own copy of the state that AnyIO keeps per event loop.
 
-    Otherwise one host's requests would run in the worker threads of another host.
+    All simulated processes share one event loop. Without separate copies, AnyIO would run one
+    host's work in the worker threads of another host.
     """
 
     def __init__(self) -> None:
@@ -199,7 +201,7 @@ def _method(name: str, fake: Callable[..., Any]) -> Change:
 
 
 def uvloop_changes() -> list[Change]:
-    """Return the patches for uvloop, if it has been imported."""
+    """Return patches that make uvloop use the simulated loop; none if uvloop is not imported."""
     uvloop = sys.modules.get("uvloop")
     if uvloop is None:
         return []

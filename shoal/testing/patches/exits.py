@@ -44,7 +44,11 @@ def _exit(code: int) -> NoReturn:
 
 
 def deliver(host: Host, number: int) -> bool:
-    """Send a signal to a host's process; return False if the process has no handler for it."""
+    """Send signal `number` to a host's process.
+
+    Return False if the process does not handle, ignore or wait for the signal. The caller must then
+    apply the signal's default action.
+    """
     process, world = host.process, host.world
     handler = process.signal_handlers.get(number, signal.SIG_DFL)
     callback = process.loop_signal_handlers.get(number)

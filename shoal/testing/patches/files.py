@@ -1,7 +1,7 @@
 """Files inside a simulation: each process's working directory, `open` and `fsync`.
 
-The files are real. These replacements only report to the host's `Disk` what the program opens and
-syncs, and release a process's files when it ends.
+The files are real. The replacement functions only report which files the program opens and syncs to
+the host's simulated `Disk`, and release the files of a process that has ended.
 """
 
 from __future__ import annotations
@@ -39,13 +39,13 @@ _SYNCHRONOUS: Final = getattr(os, "O_DSYNC", 0)
 
 @define
 class _Descriptor:
-    """A descriptor that a process has opened on its host's disk.
+    """A file descriptor that a simulated process has opened for a file on its host's disk.
 
     Attributes:
-        process: The owner.
+        process: The process that opened the file.
         status: The `stat` result that identifies the file. The descriptor's number is not enough,
             because the program may close and reuse the number without the simulator noticing.
-        file: The file object that owns the descriptor, if there is one.
+        file: A weak reference to the file object that owns the descriptor, or None.
     """
 
     process: Process
@@ -76,8 +76,8 @@ def _is_killed() -> bool:
     """Return whether the calling code belongs to a simulated process that was killed.
 
     A killed process's reads go directly to the real file system, because reads have no side
-    effects. Tools such as coverage read source files from any call stack, including the stack that
-    is killing the process.
+    effects. Such reads must succeed, because tools such as coverage.py may read source files at any
+    point, even while the killed process's stack unwinds.
     """
     process = program()
     return process is not None and process.is_dead
@@ -129,13 +129,16 @@ def _os_open(path: Any, flags: int, mode: int = 0o777, *, dir_fd: int | None = N
 
 
 def _under(dir_fd: int, path: Any) -> Path | None:
-    """Resolve `path` against a directory descriptor; None if the directory is not on the disk."""
+    """Resolve `path` relative to `dir_fd`; return None if `dir_fd` is not on the host's disk."""
     folder = _host().disk.folder_of(dir_fd)
     return None if folder is None else folder / os.fsdecode(path)
 
 
 def _renaming(name: str) -> Change:
-    """Return a patch for `os.<name>` that lets a power cut bring back the replaced file."""
+    """Return a patch for `os.rename` or `os.replace` that records the overwritten file.
+
+    A simulated power failure can then restore the destination's previous contents.
+    """
     original = getattr(os, name)
 
     def rename(src: Any, dst: Any, *, dst_dir_fd: int | None = None, **options: Any) -> None:
@@ -168,9 +171,10 @@ def flush_files(process: Process) -> None:
 
 
 def _release_files(process: Process) -> None:
-    """Release the locks and discard the buffers of a process that has ended.
+    """Release the file locks and discard the unflushed writes of a process that has ended.
 
-    The descriptors stay valid, because the process's objects may still close them.
+    Each file descriptor is redirected to the null device instead of being closed, because the
+    process's objects may still close them.
     """
     for number, each in _owned(process):
         null = _OS_OPEN(os.devnull, os.O_RDWR)
@@ -197,7 +201,7 @@ def _fsync(fd: Any) -> None:
 
 
 def _trigger_sync_fault(host: Host, where: str) -> None:
-    """Inject the fault that is waiting for a sync, if there is one."""
+    """Inject the host's pending fault, if that fault is set to trigger at the next disk sync."""
     process = host.process
     if host.is_ambushed(SYNCING):
         host.strike(SYNCING, f"{where}{source_line()}")
@@ -243,7 +247,8 @@ def _reading(name: str, *, listing: bool = False) -> Change:
 class _Connection(sqlite3.Connection):
     """An SQLite connection that supports weak references, and whose commits can trigger a fault.
 
-    The fault occurs when the transaction is durable, but the program has not yet acted on it.
+    The fault is injected after the transaction has become durable, but before the commit returns to
+    the program.
     """
 
     def commit(self) -> None:

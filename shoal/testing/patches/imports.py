@@ -1,8 +1,8 @@
 """Gives each simulated process its own copies of the program's modules.
 
 The program consists of all source modules outside the standard library, Shoal and installed
-packages, excluding tests. The program also includes the installed distribution that contains its
-`main` function.
+packages, excluding tests. If the `main` function passed to `Cluster.run` belongs to an installed
+distribution, that distribution also counts as part of the program.
 """
 
 from __future__ import annotations
@@ -83,12 +83,12 @@ _installed: list[str] = []
 
 
 def is_program_file(path: str) -> bool:
-    """Return whether a file or directory belongs to the program."""
+    """Return whether a file or directory belongs to the program under test."""
     return is_own(path) or f"{path}{os.sep}".startswith(tuple(_installed))
 
 
 def is_program_spec(spec: ModuleSpec) -> bool:
-    """Return whether each process imports its own copy of a module."""
+    """Return whether each simulated process imports its own copy of the module `spec`."""
     if _is_test(spec.name):
         return False
     if spec.origin is None:  # a namespace package
@@ -97,19 +97,19 @@ def is_program_spec(spec: ModuleSpec) -> bool:
 
 
 def is_program(name: str, module: object) -> bool:
-    """Return whether an entry of `sys.modules` belongs to the program."""
+    """Return whether an entry of `sys.modules` belongs to the program under test."""
     spec = getattr(module, "__spec__", None)
     return isinstance(spec, ModuleSpec) and spec.name == name and is_program_spec(spec)
 
 
 def is_program_name(name: str) -> bool:
-    """Return whether an imported module belongs to the program."""
+    """Return whether the imported module called `name` belongs to the program under test."""
     return is_program(name, sys.modules.get(name))
 
 
 @cache
 def _distribution(path: str) -> list[str]:
-    """Return the top-level packages and modules that were installed together with a file."""
+    """Return the top-level package and module paths of the distribution that contains `path`."""
     file = Path(path)
     site = next(each for each in file.parents if each.name.endswith("-packages"))
     relative = file.relative_to(site)
@@ -124,7 +124,7 @@ def _distribution(path: str) -> list[str]:
 
 
 def watch_all() -> None:
-    """Start recording what a test patches in the program's modules."""
+    """Start recording the patches (mocks) that tests apply to the program's imported modules."""
     watch([module for name, module in list(sys.modules.items()) if is_program(name, module)])
 
 
@@ -149,7 +149,7 @@ class Modules:
         sys.meta_path.insert(0, self)
 
     def include(self, main: object) -> None:
-        """Treat the distribution that contains the program's function as part of the program."""
+        """Treat the installed distribution that defines `main` as part of the program."""
         function = getattr(main, "callback", None) or main  # a command of `click`
         home = unwrap(function).__module__ if type(function) is FunctionType else ""
         path = getattr(sys.modules.get(home), "__file__", None) or ""
@@ -160,7 +160,7 @@ class Modules:
             watch(self._test.modules.values())
 
     def enter(self, process: Process) -> None:
-        """Switch `sys.modules` to another process."""
+        """Activate the module copies, test-module globals and loggers of `process`."""
         if next(reversed(sys.modules)) != self._last:
             self.note()
         for name in self._running.modules:
@@ -175,7 +175,10 @@ class Modules:
         self._logs.enter(process)
 
     def note(self) -> None:
-        """Record the running process's new imports, which come last in `sys.modules`."""
+        """Record newly imported program modules as belonging to the running process.
+
+        New modules are found at the end of `sys.modules`, which is in insertion order.
+        """
         for name in reversed(sys.modules):
             if name == self._last:
                 break
@@ -183,7 +186,7 @@ class Modules:
                 self._running.modules[name] = sys.modules[name]
 
     def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
-        """Find a module at the location from which the test imported it."""
+        """Return a copy of the spec with which the test imported module `name`, or None."""
         known = self._test.modules.get(name)
         return None if known is None else copy_of(known.__spec__)
 
@@ -207,7 +210,7 @@ class Modules:
     def share(self) -> None:
         """Make the running process use the test's modules instead of separate copies.
 
-        This is needed if the program is defined in the test.
+        Sharing is needed if the program's main function is defined in the test's module.
         """
         self._running.modules.update(self._test.modules)
         self.enter(self._running)
@@ -215,7 +218,8 @@ class Modules:
     def rename(self) -> None:
         """Rebind the test module's globals to the running process's copies of the same objects.
 
-        Otherwise the process could not catch the exceptions that the test's functions raise.
+        Without the rebinding, a function in the test module would raise the test's copy of an
+        exception class, which the process's `except` clauses would not match.
         """
         for name, value in list(self._test_names.items()):
             copied = self.copied(value)
@@ -225,7 +229,10 @@ class Modules:
         self._test_names.update(self._running.names)
 
     def copied(self, value: Any) -> Any:
-        """Return this process's copy of a module, class, function or enumeration member."""
+        """Return the running process's copy of a module, class, function or enum member.
+
+        Return `value` itself if the process has no separate copy.
+        """
         kind = type(value)
         if issubclass(kind, Enum):
             copied = self.copied(kind)
@@ -269,7 +276,10 @@ def _lock(name: str) -> Any:
 
 
 def _code(loader: SourceFileLoader, name: str) -> Any:
-    """Return a module's code. Program modules are imported often, so their code is cached."""
+    """Return a module's code object.
+
+    The code of the program's modules is cached, because each simulated process imports them again.
+    """
     if HERE.get() is None or not (is_program_file(loader.path) or _is_registry(name)):
         return _REAL_CODE(loader, name)
     kept = vars(loader)

@@ -14,9 +14,10 @@ from weakref import WeakKeyDictionary
 #: Marks a missing value.
 _NOTHING: Final = object()
 
-#: The value types that indicate a patch. A changed attribute with a type in `_FUNCTIONS` is a patch
-#: on any object. A type in `_CONSTANTS` indicates a patch only for an upper-case class attribute.
-#: Other attributes change in normal operation.
+#: The types that identify a changed attribute as a patch by the test. A new value with a type in
+#: `_FUNCTIONS` counts as a patch on any object. A new value with a type in `_CONSTANTS` counts only
+#: in a class attribute with an upper-case name. Any other change is treated as ordinary program
+#: state.
 _FUNCTIONS: Final = (FunctionType, staticmethod, classmethod, property, NonCallableMock)
 _CONSTANTS: Final = (int, float, str, bytes, tuple, frozenset, type(None))
 
@@ -25,8 +26,10 @@ class _Seen:
     """A module's state before a test patched it.
 
     Attributes:
-        values: The original values of the globals that other modules have assigned.
-        objects: The original attributes of the module's classes and other objects, by name.
+        values: The original value of each of the module's globals that code in another module has
+            overwritten, by name.
+        objects: For each global that is a class or an instance, a copy of its original attributes,
+            by the global's name.
     """
 
     def __init__(self, module: ModuleType) -> None:
@@ -71,7 +74,7 @@ def watch(modules: Iterable[ModuleType]) -> None:
 
 
 def _inside(value: object, module: ModuleType) -> Mapping[str, object] | None:
-    """Return the attributes of a module's global `value`.
+    """Return the `__dict__` of `value`, which is a global of `module`.
 
     Return None for a function, a module, a class from another module, or an object without a
     `__dict__`.

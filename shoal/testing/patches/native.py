@@ -11,7 +11,8 @@ from shoal.testing.patches.state import Change, guard
 _GRPC: Final = "a grpcio channel or server"
 _ZMQ: Final = "a pyzmq socket"
 
-#: The methods that use a channel, which the test may have opened before the simulation.
+#: The `grpcio` methods that make a call on a channel. They need guards because the test may have
+#: opened a channel before the simulation started.
 _GRPC_CALLS: Final = (
     *(
         f"_{kind}UnaryMultiCallable.{method}"
@@ -24,7 +25,8 @@ _GRPC_CALLS: Final = (
     ),
 )
 
-#: For each module, the subject of the error message and the methods that reach the network.
+#: For each module, the feature name in the `CannotSimulate` message, and the methods that use the
+#: real network.
 _METHODS: Final = {
     "grpc._channel": (_GRPC, ("Channel.__init__", *_GRPC_CALLS)),
     "grpc._server": (_GRPC, ("_Server.__init__", "_Server.start")),

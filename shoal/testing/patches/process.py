@@ -59,7 +59,7 @@ class Environment(MutableMapping[str, str]):
         return repr(self._here())
 
     def copy(self) -> dict[str, str]:
-        """Return all variables."""
+        """Return the calling process's environment variables as a new `dict`."""
         return dict(self)
 
     def __or__(self, other: Mapping[str, str]) -> dict[str, str]:
@@ -113,7 +113,10 @@ _SEEDED: Final = (str.__hash__, bytes.__hash__, tuple.__hash__, frozenset.__hash
 
 
 def _hash(value: object, /) -> int:
-    """Return a hash that differs between simulated processes; set order is not affected."""
+    """Simulate `hash()` with a different hash seed for each simulated process.
+
+    Only explicit `hash()` calls in the program are affected, not the iteration order of sets.
+    """
     process, caller = program(), sys._getframe(1)  # noqa: SLF001 - there is no other way
     if (
         process is None

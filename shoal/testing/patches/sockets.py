@@ -43,7 +43,10 @@ _REUSE_PORT: Final = (socket.SOL_SOCKET, getattr(socket, "SO_REUSEPORT", None))
 
 
 def _part() -> Part | None:
-    """Return the `Part` that owns the calling code, even in an empty `contextvars` context."""
+    """Return the calling code's process part (application or Shoal's I/O thread), or None.
+
+    Unlike `HERE.get()`, this function also works in an empty `contextvars` context.
+    """
     if Running.world is None:
         return None
     return HERE.get(Running.world.loop.running_part())
@@ -65,7 +68,10 @@ def _refuse(what: str, where: str = "") -> NoReturn:
 
 
 def _block(endpoints: dict[Endpoint, int], timeout: float | None) -> bool:
-    """Block the thread until a socket has one of the given events; return False on timeout."""
+    """Block the calling thread until one of the sockets is ready; return False on timeout.
+
+    `endpoints` maps each socket to a mask of the `READ` and `WRITE` events to wait for.
+    """
     thread = current_thread()
     if thread is None:
         _refuse("a blocking call in an async function")
@@ -182,7 +188,7 @@ class SimulatedSocket(socket.socket):
         return self._timeout != 0
 
     def setsockopt(self, level: int, option: int, value: Any, *_: Any) -> None:
-        """Store an option. Only `SO_REUSEPORT` has an effect."""
+        """Store a socket option. Only `SO_REUSEPORT` affects the simulation."""
         self._options[level, option] = value
         if (level, option) == _REUSE_PORT and self._endpoint is not None:
             self._endpoint.is_shared = bool(value)
@@ -197,10 +203,10 @@ class SimulatedSocket(socket.socket):
         return self._options.get((level, option), 0)
 
     def set_inheritable(self, inheritable: bool) -> None:
-        """Do nothing: there are no subprocesses."""
+        """Do nothing, because a simulation has no subprocesses."""
 
     def get_inheritable(self) -> bool:
-        """Return False: there are no subprocesses."""
+        """Return False, because a simulation has no subprocesses."""
         return False
 
     def getsockname(self) -> Any:
@@ -268,7 +274,7 @@ class SimulatedSocket(socket.socket):
         return descriptor
 
     def dup(self) -> NoReturn:
-        """Raise `CannotSimulate`."""
+        """Raise `CannotSimulate`, because simulated sockets cannot be duplicated."""
         _refuse("a socket made from a descriptor")
 
     # --- data
@@ -314,7 +320,7 @@ class SimulatedSocket(socket.socket):
         return data, source and self._format(source)
 
     def recv(self, size: int, flags: int = 0, /) -> bytes:
-        """Return at most `size` bytes."""
+        """Receive and return at most `size` bytes."""
         data = self.recvfrom(size, flags)[0]
         while flags & socket.MSG_WAITALL and (more := size - len(data)):
             if not (rest := self.recvfrom(more)[0]):
@@ -414,7 +420,11 @@ def _name_info(address: Any, flags: int) -> tuple[str, str]:
 
 
 def _poll(wanted: dict[int, int], timeout: float | None) -> list[tuple[int, int]]:
-    """Return the descriptors that have one of the wanted events, waiting if there are none."""
+    """Return a (descriptor, event mask) pair for each socket that is ready.
+
+    `wanted` maps descriptors to event masks. If no socket is ready, wait for up to `timeout`
+    virtual seconds, or indefinitely if `timeout` is None.
+    """
     found = {Running.world.sockets.find(number): events for number, events in wanted.items()}
     if None in found:
         _refuse("a real file descriptor")
@@ -453,7 +463,8 @@ class _Poll:
     """Replaces the objects of `select.poll` and `select.epoll`.
 
     Args:
-        unit: The unit of the timeout, in seconds.
+        unit: The length in seconds of one unit of the `timeout` argument: 0.001 for `select.poll`,
+            1 for `select.epoll`.
     """
 
     def __init__(self, unit: float) -> None:
@@ -488,7 +499,11 @@ class _Poll:
 
 
 def _subclass_init(self: socket.socket, *args: Any, **options: Any) -> None:
-    """Reject subclasses of `socket.socket`, which would own a real descriptor."""
+    """Replace `socket.socket.__init__`; in a simulation, raise `CannotSimulate`.
+
+    In a simulation, only subclasses such as `ssl.SSLSocket` reach this function. Their instances
+    would own a real file descriptor.
+    """
     if _is_simulated():
         _refuse("a socket made from a descriptor", type(self).__name__)
     _REAL_INIT(self, *args, **options)

@@ -22,7 +22,7 @@ class Running:
     Attributes:
         world: The simulation's `World`; None between simulations.
         rng: The source of all randomness that programs see.
-        key: The key of the simulated `hash`, which makes hashes differ between seeds.
+        key: Random bytes that salt the simulated `hash()`, so that hashes differ between seeds.
     """
 
     world: Any = None
@@ -52,7 +52,10 @@ def replacing(
 
 
 def guard(owner: Any, name: str, what: str) -> Change:
-    """Return a patch that raises `CannotSimulate` when simulated code calls a function."""
+    """Return a patch that makes `owner.<name>` raise `CannotSimulate` in a simulation.
+
+    `what` names the unsupported feature in the error message.
+    """
     original: Callable[..., Any] = getattr(owner, name)
 
     def guarded(*args: Any, **options: Any) -> Any:

@@ -12,12 +12,16 @@ from weakref import WeakKeyDictionary
 from shoal.testing.patches.state import Running
 from shoal.testing.sim.process import HERE, Part, Process
 
-#: Called with the writer, the text, and whether the text went to standard error.
+#: A callback for program output. Its arguments are the process part that wrote the text, the text,
+#: and whether the text went to standard error.
 Listener = Callable[[Part, str, bool], None]
 
 
 def speaker() -> Part | None:
-    """Return the `Part` of the running program; None in the test and on Shoal's I/O thread."""
+    """Return the application part of the calling simulated process, whose output is captured.
+
+    Return None in the test, on Shoal's I/O thread, and outside a simulation.
+    """
     here = HERE.get()
     if here is None or here.process.is_test or here is here.process.engine:
         return None
@@ -30,7 +34,7 @@ class Stream:
     Loggers may keep a reference to this stream after the simulation has ended.
 
     Attributes:
-        name: The stream's name in `sys`.
+        name: The stream's attribute name in `sys`: "stdout" or "stderr".
     """
 
     def __init__(self, name: str) -> None:
@@ -40,7 +44,7 @@ class Stream:
         self._begun: WeakKeyDictionary[Process, str] = WeakKeyDictionary()
 
     def begin(self, listener: Listener) -> None:
-        """Wrap the current stream, and pass the programs' lines to `listener`."""
+        """Save the real stream from `sys`, and pass simulated programs' output to `listener`."""
         self._real, self._listener = getattr(sys, self.name), listener
 
     def __getattr__(self, name: str) -> Any:
@@ -99,7 +103,7 @@ STREAMS: Final = (Stream("stdout"), Stream("stderr"))
 
 
 def printer(listener: Listener) -> Callable[..., None]:
-    """Return the replacement for `print`."""
+    """Return a replacement for `print` that passes simulated programs' output to `listener`."""
     original = print
 
     def printed(*values: object, sep: str | None = " ", file: Any = None, **options: Any) -> None:
@@ -123,7 +127,7 @@ class Logs:
     """
 
     #: The test's logger registry while a simulation runs. Libraries that are imported during the
-    #: simulation register their loggers here.
+    #: simulation register their loggers in this registry.
     shared: dict[str, Any] | None = None
 
     def __init__(self, test: Process) -> None:
@@ -136,7 +140,7 @@ class Logs:
         self._above.handlers = root.handlers
 
     def enter(self, process: Process) -> None:
-        """Switch `logging` to another process."""
+        """Make `logging` use the loggers and root handlers of `process`."""
         state = self._states.get(process)
         if state is None:
             state = self._states[process] = [], {}
@@ -153,9 +157,11 @@ class Logs:
 
 
 def _call_handlers(logger: logging.Logger, record: logging.LogRecord) -> None:
-    """Pass a record to the handlers of the process that logs it.
+    """Pass a log record to the handlers of the simulated process that logged the record.
 
-    Shoal's I/O thread handles packets and timers without a switch to its process.
+    The simulator does not activate a process's loggers when that process's Shoal I/O thread handles
+    a packet or a timer. For records from the I/O thread, this function therefore activates the
+    process temporarily.
     """
     here = HERE.get()
     if here is None or here is not here.process.engine:
@@ -176,7 +182,7 @@ CHANGES: Final = ((logging.Logger, "callHandlers", _call_handlers),)
 
 @contextmanager
 def shared_loggers() -> Iterator[None]:
-    """Register loggers that the `with` block creates with the test, not the running process."""
+    """Put loggers created in the `with` block in the test's registry, not the process's."""
     manager = logging.root.manager
     own = manager.loggerDict
     manager.loggerDict = own if Logs.shared is None else Logs.shared

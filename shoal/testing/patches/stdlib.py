@@ -1,7 +1,7 @@
 """Installs the replacements of the standard library for the duration of one simulation.
 
-A replacement calls the original when the running code belongs to no simulated process. While a
-library is imported, all patches are removed, so that no library keeps a replacement afterwards.
+Each replacement calls the original function if the caller is not part of a simulated process. While
+a library is imported, all patches are removed, so that no library keeps a replacement afterwards.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ from shoal.testing.patches.stdio import STREAMS, Listener, printer, shared_logge
 from shoal.testing.sim.process import HERE, outside
 from shoal.testing.sim.world import World
 
-#: The functions that cannot be simulated, each with the subject of its error message.
+#: The functions that cannot be simulated, each with the feature name that its `CannotSimulate`
+#: message uses.
 GUARDED: Final = (
     (multiprocessing.process.BaseProcess, "start", "a subprocess"),
     (subprocess.Popen, "__init__", "a subprocess"),
@@ -70,7 +71,7 @@ class _Patches:
         self._scanned: set[str] = set()
 
     def install(self, changes: Iterable[Change]) -> None:
-        """Install patches, also in the modules that have imported the originals by name."""
+        """Install patches, and also patch aliases such as those from `from time import sleep`."""
         changes = list(changes)
         for owner, name, fake in changes:
             if (isinstance(owner, ModuleType) and callable(fake)) or name == "environ":
@@ -185,9 +186,11 @@ _REAL_SEED: Final = Random.seed
 
 
 class _Mailboxes:
-    """Gives each `Part` a separate mailbox for the results that other threads send to it.
+    """Gives each process's application and I/O thread a separate `Mailbox`.
 
-    A paused process therefore does not delay the results of other processes.
+    A mailbox is a queue for results that other threads send to an event loop.
+
+    With separate mailboxes, a paused process does not delay the results of other processes.
     """
 
     @property

@@ -1,7 +1,7 @@
 """The `threading` module inside a simulation: threads wait for each other in virtual time.
 
-Events, conditions, queues, futures and pools are the standard library's classes, which use this
-module's locks.
+Events, conditions, queues, futures and pools need no replacement: the standard library's classes
+wait in virtual time because they are built on the simulated locks of this module.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Lock:
     """A `threading.Lock` that a host's threads wait for in virtual time."""
 
     def __new__(cls) -> Any:
-        """Return a real `threading.Lock` outside a simulation."""
+        """Return a simulated lock inside a simulation, and a real `threading.Lock` outside."""
         return super().__new__(cls) if is_simulated() else _thread.allocate_lock()
 
     def __init__(self) -> None:
@@ -91,7 +91,7 @@ class RLock(threading._PyRLock):  # type: ignore[name-defined,misc]  # noqa: SLF
     """A `threading.RLock` that waits in virtual time."""
 
     def __new__(cls) -> Any:
-        """Return a real `threading.RLock` outside a simulation."""
+        """Return a simulated lock inside a simulation, and a real `threading.RLock` outside."""
         return super().__new__(cls) if is_simulated() else _RLOCK()
 
 
@@ -99,7 +99,7 @@ class SimpleQueue(queue._PySimpleQueue):  # type: ignore[name-defined,misc]  # n
     """A `queue.SimpleQueue` that waits in virtual time."""
 
     def __new__(cls) -> Any:
-        """Return a real `queue.SimpleQueue` outside a simulation."""
+        """Return a simulated queue inside a simulation, and a real `SimpleQueue` outside."""
         return super().__new__(cls) if is_simulated() else _SIMPLE_QUEUE()
 
 
@@ -170,7 +170,7 @@ def _is_alive(thread: threading.Thread) -> bool:
 
 
 async def join_threads(process: Process) -> None:
-    """Wait for a program's threads, as Python does before it exits; then stop daemon threads."""
+    """Wait for a process's non-daemon threads and then stop its daemon threads, as at exit."""
     for thread in process.threads:
         if (work := pools._threads_queues.get(thread)) is not None:  # noqa: SLF001
             work.put(None)
@@ -190,7 +190,8 @@ def forget_pools() -> None:
             del known[thread]
 
 
-#: The types of the locks that modules and classes already have when a simulation begins.
+#: The types of real `Lock` and `RLock` objects, which the program's modules and classes may have
+#: created before the simulation began.
 LOCKS: Final = (type(_thread.allocate_lock()), type(threading.RLock()))
 
 
@@ -219,7 +220,10 @@ def _substitute(lock: object) -> object:
 
 
 def _get(cached: Any, instance: object, owner: type | None = None) -> Any:
-    """Return a cached property's value. Before Python 3.12, `cached_property` uses a lock."""
+    """Replace `cached_property.__get__`, so that the property uses a simulated lock.
+
+    Only Python versions before 3.12 use a lock in `cached_property`.
+    """
     if type(getattr(cached, "lock", None)) is LOCKS[1] and HERE.get() is not None:
         cached.lock = _substitute(cached.lock)
     return _GET(cached, instance, owner)

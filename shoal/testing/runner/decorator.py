@@ -38,8 +38,8 @@ DETERMINISM: Final = "SHOAL_CHECK_DETERMINISM"
 #: The environment variable that fixes the hashes of strings, and thereby the order of sets.
 HASHES: Final = "PYTHONHASHSEED"
 
-#: The limits of shrinking: the number of attempts, and the CPU seconds after which no new attempt
-#: starts.
+#: The limits on rerunning a failed seed with fewer faults (shrinking): the maximum number of
+#: reruns, and the CPU time in seconds after which shrinking stops.
 TRIES: Final = 24
 SHRINK_TIME: Final = 15.0
 
@@ -84,7 +84,8 @@ def faults(
     Args:
         test: The function, if the decorator is used without parentheses.
         servers: The number of hosts. They are called n1, n2 and so on.
-        seeds: The number of seeds, or the seeds themselves. `SHOAL_SEEDS` overrides this.
+        seeds: The number of seeds, or the seeds themselves. The environment variable `SHOAL_SEEDS`
+            overrides this argument.
         picture: The path of the HTML page to write if the test fails; the page replays the failure.
         without: The kinds of faults to leave out, such as `["disk"]`.
         check_determinism: Run each seed twice, and fail at the first event that differs.
@@ -134,7 +135,7 @@ def _repeated_seed() -> tuple[int, list[int] | None] | None:
 
 
 def _requested_seeds() -> range | None:
-    """Return the seeds in `SHOAL_SEEDS`."""
+    """Return the range of seeds that `SHOAL_SEEDS` specifies, or None if the variable is unset."""
     text = os.environ.get(SEEDS, "").strip()
     if not text:
         return None
@@ -145,10 +146,10 @@ def _requested_seeds() -> range | None:
 
 
 class Failed(Exception):
-    """A run failed; `__cause__` is the error.
+    """The test failed with one seed; `__cause__` is the test's exception.
 
     Attributes:
-        cluster: The cluster of the run.
+        cluster: The simulated cluster of the failed run, with its faults and trace.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -165,7 +166,7 @@ def play(
     planned: Sequence[Fault] | None = None,
     without: Collection[str] = (),
 ) -> Cluster:
-    """Run a test with one seed.
+    """Run a test with one seed, and return the simulated cluster after the run.
 
     Args:
         test: The test.
@@ -254,7 +255,7 @@ class _Runner:
         return play(self.test, seed, self.names, kept, picture, without=self.without)
 
     def run(self, seed: int, kept: Sequence[int] | None = None) -> Coverage:
-        """Run one seed; raise `Failed` if it fails."""
+        """Run the test with one seed, and return its coverage; raise `Failed` if it fails."""
         __tracebackhide__ = True
         world = self._play(seed, kept)._world  # noqa: SLF001
         if self.twice:
@@ -267,7 +268,11 @@ class _Runner:
             raise AssertionError(f"seed {seed} is not deterministic: {difference}") from None
 
     def check(self, seed: int, kept: Sequence[int] | None = None) -> Coverage:
-        """Run one seed; if it fails, raise the test's error with a report."""
+        """Run the test with one seed, and return the seed's coverage.
+
+        If the test fails, shrink the set of faults, and raise the test's exception with the failure
+        report attached as a note.
+        """
         __tracebackhide__ = True
         try:
             return self.run(seed, kept)

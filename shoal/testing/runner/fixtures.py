@@ -33,8 +33,8 @@ class FixtureSnapshot:
     The objects are restored in place, because other code may refer to them.
 
     Args:
-        things: The root objects. The snapshot includes the objects that are reachable from these
-            roots.
+        things: The objects to record, such as a test's fixtures. The snapshot includes the objects
+            that are reachable from these objects.
     """
 
     def __init__(self, things: Iterable[object]) -> None:

@@ -1,6 +1,6 @@
-"""Adapts a simulated test to pytest and unittest, and finds the command that repeats it.
+"""Adapts a simulated test to pytest and unittest, and builds the command that reruns it.
 
-The test runner sees a function without the cluster's parameter, so fixtures, `parametrize`, methods
+The test runner sees a function without the `cluster` parameter, so fixtures, `parametrize`, methods
 and marks work as for any other test.
 """
 
@@ -80,7 +80,10 @@ def formed(test: Test, run: Callable[[Test, str], None]) -> Callable[..., None]:
 
 
 def _place(taken: Signature) -> str | None:
-    """Return the parameter that receives the cluster: `cluster`, or else the first parameter."""
+    """Return the name of the parameter that receives the cluster, or None if there is none.
+
+    The parameter is `cluster` if it exists, and otherwise the first one other than `self` or `cls`.
+    """
     names = [
         name
         for name, each in taken.parameters.items()
@@ -90,7 +93,10 @@ def _place(taken: Signature) -> str | None:
 
 
 def _copied(folder: Path) -> Path:
-    """Return a copy of `tmp_path` for one run, because seeds run in parallel."""
+    """Copy the `tmp_path` directory, so that seeds that run in parallel do not share files.
+
+    Return the path of the copy.
+    """
     own = folder.with_name(f"{folder.name}-{os.getpid()}")
     shutil.rmtree(own, ignore_errors=True)
     shutil.copytree(folder, own)
@@ -127,7 +133,11 @@ def _command(test: Test, args: tuple[Any, ...]) -> str:
 
 
 def _found(name: str, near: Path) -> Path:
-    """Find the file `name`, which is relative to pytest's root; return `near` if none is found."""
+    """Return the path of a test file whose `name` is relative to pytest's root directory.
+
+    Search the working directory, its ancestors and the ancestors of `near`. Return `near` if the
+    file is not found.
+    """
     here = Path.cwd()
     for folder in (here, *here.parents, *near.parents):
         if (file := folder / name).is_file():

@@ -107,7 +107,11 @@ def _fork(look: Callable[[int], object], seeds: Sequence[int]) -> tuple[int, int
 
 
 def _collect(pending: list[int], results: list[_T], timeout: float | None) -> list[tuple[int, str]]:
-    """Add the results of finished child processes to `results`; return their failures."""
+    """Add the results of finished child processes to `results`; return their failures.
+
+    Each failure is a pair of a seed and its traceback. `pending` lists the pipes of the children
+    that have not reported yet, and is updated in place.
+    """
     failed = []
     for pipe in cast("list[int]", wait(pending, timeout)):
         pending.remove(pipe)

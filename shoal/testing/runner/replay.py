@@ -28,7 +28,8 @@ _ABOUT: Final = (
     "The programs' output, store calls and faults. Step back to see how the failure began."
 )
 
-#: The events that change how a host is drawn, and the kinds of their records.
+#: Maps each kind of trace event that changes a host's appearance in the HTML replay to the `kind`
+#: field of the replay's record.
 _STATES: Final = {
     Kind.START: "started",
     Kind.PAUSE: "paused",
@@ -83,7 +84,7 @@ def _records(event: Event) -> Iterator[Record]:
 
 
 def _message(method: str, args: tuple[Any, ...]) -> Record:
-    """Return the contents of a message between servers, or of a gossip packet."""
+    """Describe a Raft message or a gossip packet as a record for the HTML replay."""
     return raft.testing.tracing.message(args[0]) if method == "receive" else packet(args[0])
 
 

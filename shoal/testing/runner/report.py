@@ -11,15 +11,17 @@ from shoal.testing.sim.calls import Call
 from shoal.testing.sim.trace import Event, Kind, Trace
 from shoal.testing.sim.world import World
 
-#: The maximum number of events in a report, apart from the marked events and their context.
+#: The approximate maximum number of events in a failure report, not counting the events that are
+#: marked as relevant to the failure and the lines around them.
 EVENTS_MAX: Final = 40
 
-#: The number of output lines shown before and after an important event, and the number of store
-#: calls shown before the event.
+#: `CONTEXT` is the number of events that a report shows before and after each important event.
+#: `CALLS` is the number of preceding store calls that the report shows.
 CONTEXT: Final = 2
 CALLS: Final = 4
 
-#: If exactly one event is marked, the report shows faults up to this many seconds after that event.
+#: If exactly one event is marked as relevant to the failure, the report shows faults up to this
+#: many seconds after that event.
 LATER: Final = 30.0
 
 #: The maximum number of marked events that a report shows.
@@ -68,10 +70,10 @@ def _format(event: Event) -> str:
 
 
 def mark(trace: Trace, error: BaseException) -> None:
-    """Mark the output lines that are likely to explain a failed assertion.
+    """Add the output lines that are likely to explain a failed assertion to `trace.marked`.
 
-    The lines are selected by a word of the assertion's message that occurs in at most `RARE` output
-    lines.
+    The function looks for a word in the assertion's message that occurs in at least one and at most
+    `RARE` output lines, and marks the lines that contain that word.
 
     Do nothing if a check has already marked lines.
     """
@@ -95,7 +97,7 @@ def _is_notable(event: Event) -> bool:
 
 
 def _select(trace: Trace) -> set[Event]:
-    """Return the events that a report shows."""
+    """Select the trace events to show in the report of a failure."""
     story = [event for event in trace.events if event.kind is not Kind.CALL]
     places = {event: place for place, event in enumerate(story)}
     marked = sorted(dict.fromkeys(trace.marked), key=places.__getitem__)[-MARKED_MAX:]
@@ -148,7 +150,7 @@ def _calls_before(trace: Trace, event: Event) -> list[Event]:
 
 
 def _calls_about(trace: Trace, marked: list[Event]) -> list[Event]:
-    """Return the store calls whose arguments share a word with the marked output lines.
+    """Return up to `RARE` store calls whose arguments share a word with a line in `marked`.
 
     Words that occur in more than `RARE` calls are ignored.
     """
@@ -165,7 +167,12 @@ def _words(value: object) -> list[str]:
 
 
 def moment(cluster: Cluster) -> float:
-    """Return the time of the last marked or notable event, as an estimate of the failure time."""
+    """Estimate the virtual time at which a failed run went wrong.
+
+    The estimate is the time of the last event that is marked as relevant to the failure. If no
+    event is marked, use the last event other than output or a store call, or else the end of the
+    run.
+    """
     world = cluster._world  # noqa: SLF001
     events = world.trace.marked or [event for event in world.trace.events if _is_notable(event)]
     return max((event.at for event in events), default=world.duration)

@@ -13,7 +13,7 @@ from shoal.testing.errors import NoFaultsWarning
 from shoal.testing.patches.state import Running
 from shoal.testing.sim.world import World
 
-#: The start of a summary line.
+#: The prefix of the summary line that each simulated test prints.
 PREFIX: Final = "shoal.testing: "
 
 
@@ -45,10 +45,10 @@ def sometimes(condition: object, name: str) -> None:
 
 @frozen
 class Coverage:
-    """The coverage of one seed.
+    """What the run of one seed exercised: its duration, faults and `sometimes` conditions.
 
     Attributes:
-        seconds: The virtual duration.
+        seconds: The duration of the run, in virtual seconds.
         injected: The number of faults of each kind that took effect.
         conditions: Whether each condition of `sometimes` was ever true.
         shared_files: The files outside the hosts' directories that programs have written.
@@ -83,7 +83,7 @@ def _plural(number: int, noun: str) -> str:
 
 
 def summarise(seeds: Sequence[Coverage]) -> str:
-    """Return the summary line of a test."""
+    """Return one line that summarises a test's seeds, virtual time, faults and conditions."""
     injected = sum((seed.injected for seed in seeds), Counter[str]())
     kinds = ", ".join(f"{number} {kind}" for kind, number in injected.most_common())
     minutes = sum(seed.seconds for seed in seeds) / 60
