@@ -1,4 +1,4 @@
-"""The internals of one server: the Raft paper, with one module per section.
+"""The internals of one server: the Raft algorithm, with one module for each part.
 
 The modules are listed in a suggested reading order. Numbers are sections of the Raft paper.
 

@@ -7,7 +7,7 @@ state is never ahead of its log.
 
 A configuration takes effect when its entry is delivered. Quorums of consecutive configurations
 overlap, so an election is unsafe only if the candidate's configuration is at least two changes out
-of date. No server can win such an election:
+of date. No candidate that is two changes out of date can win an election:
 - a leader appends a configuration only after the previous one has taken effect on the leader, and
   is therefore committed;
 - the message that carries the later configuration entry therefore also reports the earlier
@@ -43,10 +43,11 @@ class Applying:
         core: The state that all components share.
         durability: Tracks how much of the local log is durable.
         switched: Called with the previous configuration when a new one takes effect.
-        applied: Called when more entries were delivered.
+        applied: Called after entries were queued for delivery to the application.
 
     Attributes:
-        fetched: The last index that `poll` has returned, in entries or in a snapshot.
+        fetched: The last log index that `poll` has returned in an `EntriesCommitted` or a
+            `SnapshotInstalled`.
     """
 
     def __init__(
@@ -67,14 +68,17 @@ class Applying:
         self._render: Callable[[list[int]], EntriesCommitted] = self._render_batch
 
     def commit(self, index: int) -> None:
-        """Set the commit index to `index`, which must be within the log and not yet committed."""
+        """Advance the commit index to `index`, and deliver the committed entries that are durable.
+
+        `index` must be above the current commit index, and at most the last log index.
+        """
         core = self._core
         assert core.commit < index <= core.log.last_index
         core.commit = index
         self.apply()
 
     def apply(self) -> None:
-        """Deliver the entries that are committed and durable."""
+        """Queue the entries that are committed and locally durable for the application."""
         core, durability = self._core, self._durability
         upto, applied = core.commit, core.applied
         if upto > durability.index:  # noqa: PLR1730  # hot path: avoids a call of `min`
@@ -93,7 +97,10 @@ class Applying:
         self._applied()
 
     def _apply_up_to_configuration(self, upto: int) -> None:
-        """Deliver entries up to `upto`, but stop at the first configuration and activate it."""
+        """Deliver the entries up to index `upto`, or only up to the first configuration entry.
+
+        If a configuration entry is delivered, its configuration takes effect.
+        """
         core = self._core
         for index, configuration in core.log.marks(core.applied + 1, upto):
             if configuration is not None:
@@ -105,7 +112,8 @@ class Applying:
     def _hand_out(self, upto: int) -> None:
         """Queue the entries up to `upto` for delivery to the application.
 
-        If the last queued batch has not been polled yet, the entries are added to that batch.
+        If the last queued `EntriesCommitted` has not been polled yet, and no configuration change
+        or snapshot follows it, the entries are added to that event.
         """
         core = self._core
         if self._open is not None:
@@ -127,7 +135,10 @@ class Applying:
         self._switched(previous)
 
     def _render_batch(self, batch: list[int]) -> EntriesCommitted:
-        """Return an `EntriesCommitted` with at most `committed_entries_max` entries of `batch`."""
+        """Return an `EntriesCommitted` for the index range `batch`, which is `[first, last]`.
+
+        Entries beyond `Config.committed_entries_max` are put back at the front of the output queue.
+        """
         core = self._core
         first, last = batch
         if self._open is batch:
@@ -150,7 +161,10 @@ class Applying:
         return SnapshotInstalled(for_application(snapshot))
 
     def detach_batches(self) -> None:
-        """Copy the entries of all queued batches out of the log, which is about to be replaced."""
+        """Copy the entries of each queued `EntriesCommitted` out of the log.
+
+        The queued events refer to the log by index, so call this method before the log is replaced.
+        """
         outputs = self._core.outputs
         for at in range(len(outputs)):
             item: object = outputs[at]
@@ -173,7 +187,7 @@ class Applying:
             )
 
     def installed(self, snapshot: Snapshot) -> None:
-        """Deliver a leader's snapshot that has become durable."""
+        """Queue `SnapshotInstalled` for a leader's snapshot that is now durable on this server."""
         core = self._core
         self._open = None
         core.applied = snapshot.index

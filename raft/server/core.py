@@ -1,11 +1,12 @@
-"""The state that all components of a server share: figure 2 of the paper, and the outputs.
+"""The state that all components of a server share: Raft paper figure 2, and the outputs.
 
 This module holds the output queue, the time and the current leader, but no protocol rules.
 
-The queue holds outputs and intents. An intent is a function and its argument. `poll` calls the
-function, which builds the output from the current state, or returns None if the output is no longer
-needed. An intent that builds a message sets the message's cluster ID. For a queued message, `poll`
-sets the cluster ID.
+The queue holds finished outputs and deferred outputs ("intents"). An intent is a function and its
+argument. `poll` calls the function, which builds the output from the current state, or returns None
+if the output is no longer needed. The function of an intent that builds a message must set the
+message's cluster ID. For a message that was queued as a finished output, `poll` sets the cluster
+ID.
 """
 
 from __future__ import annotations
@@ -38,7 +39,8 @@ class Core:
         term: The current term (currentTerm). Persistent.
         voted_for: The candidate that this server voted for in `term`, or None (votedFor).
             Persistent.
-        regressed: Whether this server lost acknowledged entries. Persistent.
+        regressed: Whether this server lost entries that it had acknowledged, and therefore must not
+            vote or campaign. Persistent.
         log: The entries. Persistent.
         snapshot: The last snapshot. Persistent.
         commit: Index up to which the log is known to be committed (commitIndex).
@@ -48,14 +50,17 @@ class Core:
         configuration_index: Index of the entry that contains `configuration`.
         is_electable: Whether `configuration` allows this server to be the leader.
         cluster_id: The ID of this server's cluster, or "" while it is unknown.
-        streaming: Whether snapshots from leaders are written to files.
+        streaming: Whether snapshots received from leaders are written to files chunk by chunk,
+            instead of being assembled in memory.
         nonce: A random number that is generated each time the server starts.
         role: Follower, pre-candidate, candidate or leader.
         leader: The leader of `term`, or None if it is not known.
         leader_heard_at: Time of the last message from a leader, in seconds.
-        quiescent: Whether the group has stopped its heartbeats and timers.
+        quiescent: Whether this server has stopped its heartbeats and timers because the cluster is
+            idle.
         down: Members that the driver reported as unreachable and that have sent nothing since.
-        outputs: The outputs and intents that were not yet polled, oldest first.
+        outputs: The queue that `poll` reads, oldest first. An item is an output, or a pair
+            (function, argument) from which `poll` builds an output.
         stats: The server's counters.
     """
 
@@ -90,7 +95,7 @@ class Core:
         self._number = 0
 
     def begin_stream(self, rng: Random) -> None:
-        """Seed the private generator with one number from `rng` and the server's ID.
+        """Seed this server's random number generator with its ID and one number from `rng`.
 
         Without the ID, servers with equal seeds would choose equal election timeouts and split
         every vote.
@@ -126,14 +131,14 @@ class Core:
         self.outputs.append(MessageRejected(source, type(message).__name__, reason))
 
     def follow(self, leader: str | None) -> None:
-        """Set the leader, and emit `LeaderChanged` if the leader has changed."""
+        """Set the known leader (None if unknown), and emit `LeaderChanged` if it has changed."""
         if leader != self.leader:
             self.leader = leader
             self.outputs.append(LeaderChanged(leader, self.term))
             self._leader_changed(leader)
 
     def next_number(self) -> int:
-        """Return a new request number, which is very likely unique across restarts too."""
+        """Return a new request number; it very likely differs from those used before a restart."""
         self._number += 1
         return self._number
 

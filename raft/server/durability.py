@@ -7,14 +7,14 @@ acknowledged entries, and a candidate's whole log. A message passed to `send_whe
 waits for all writes that are pending at that moment. Other messages, notably a leader's
 `AppendEntries`, are sent immediately, so the leader and the followers write in parallel.
 
-A write that was issued before a truncation does not count for the truncated indexes. If an entry
-with the same index and term is appended again, the entry is durable only when the new write
-completes. This rule avoids an ABA problem.
+A write that was issued before a log truncation does not make any entry at the truncated indexes
+durable. If an entry with the same index and term is appended again, the entry is durable only when
+the new write completes. This rule avoids an ABA problem.
 
 Source: Raft paper figure 2 ("updated on stable storage before responding"); dissertation 10.2.1;
 etcd-io/raft's asynchronous storage writes. Deviation: etcd sends vote requests before the log that
-the requests describe is durable. A candidate that then crashes can be elected although it lacks
-entries that its voters have.
+the requests describe is durable. If such an etcd candidate crashes and loses the unwritten entries,
+it can be elected although it lacks entries that its voters have.
 """
 
 from __future__ import annotations
@@ -33,13 +33,14 @@ from raft.stored import HardState, Snapshot, SnapshotChunk
 
 
 class Durability:
-    """The server's writes, in order, and the messages that wait for them.
+    """Tracks the server's pending disk writes, and the messages that must wait for those writes.
 
     Attributes:
-        index: The last durable index. Invariant: index <= log.last_index, except while a snapshot
-            that replaces the log is being written.
-        snapshot_due: A leader's snapshot that is not yet durable; later entries cannot be delivered
-            until the snapshot is durable.
+        index: The last log index that is durable on this server. Invariant: index <=
+            log.last_index, except while a snapshot that replaces the log is being written.
+        snapshot_due: The snapshot received from a leader that is still being written, or None.
+            Entries after the snapshot cannot be delivered to the application until the snapshot is
+            durable.
     """
 
     def __init__(self, core: Core, deliver: Callable[[Message], None]) -> None:
@@ -84,7 +85,10 @@ class Durability:
         return self._confirmed
 
     def is_behind(self) -> bool:
-        """Return whether the write backlog is so large that no more entries should be accepted."""
+        """Return whether so much data is waiting for the disk that a follower must reject entries.
+
+        The limits are `Config.uncommitted_entries_max` and `Config.uncommitted_size_max`.
+        """
         config = self._core.config
         return (
             self._core.log.last_index - self.index >= config.uncommitted_entries_max
@@ -94,7 +98,10 @@ class Durability:
     # --- state changes
 
     def changed(self, size: int = 0) -> None:
-        """Queue a write of the hard state and new entries; add `size` bytes to the backlog."""
+        """Queue a write of the term, the vote, the commit index and any new entries.
+
+        `size` is the number of bytes to add to the count of data that is not yet durable.
+        """
         self._dirty = True
         self._taken_size += size
         if not self._queued and len(self._outstanding) < self._core.config.persists_max:
@@ -102,10 +109,10 @@ class Durability:
             self._core.outputs.append(self._intent)
 
     def term_began(self) -> None:
-        """Queue a write of a new term, and drop the waiting messages of earlier terms.
+        """Queue a write of a new term, and drop earlier terms' messages that wait for a write.
 
-        Those messages are obsolete. An acknowledgement could also be wrong, because the new leader
-        may replace the acknowledged entries before they are durable.
+        The dropped messages are obsolete. A waiting acknowledgement of entries could even be wrong,
+        because the new leader may replace the acknowledged entries before they are durable.
         """
         term = self._core.term
         if self._gate:
@@ -113,7 +120,7 @@ class Durability:
         self.changed()
 
     def truncated(self, index: int) -> None:
-        """Record that the entries from `index` on were removed."""
+        """Record that the log was truncated: the entries at and after `index` were removed."""
         self._take_back(index - 1)
         self._unsaved_from = min(self._unsaved_from, index)
 
@@ -125,7 +132,7 @@ class Durability:
 
     @property
     def compaction_size(self) -> int:
-        """The size of the snapshot from `compact` that is being written; 0 if there is none."""
+        """The size in bytes of the snapshot from `compact` that is being written; 0 if none is."""
         seq, size = self._compaction
         return size if seq > self._confirmed else 0
 
@@ -153,9 +160,9 @@ class Durability:
     def _take_back(self, index: int) -> None:
         """Stop treating entries after `index` as durable, even when pending writes complete.
 
-        Waiting acknowledgements stay queued. Acknowledgements of earlier terms were already
-        dropped, and the remaining acknowledgements cover entries of the current leader, which never
-        replaces its own entries.
+        Acknowledgements of entries that are waiting for a write stay queued. Acknowledgements of
+        earlier terms were already dropped, and the remaining acknowledgements cover entries of the
+        current leader, which never replaces its own entries.
         """
         self.index = min(self.index, index)
         self._outstanding = deque(
@@ -183,11 +190,11 @@ class Durability:
         return Persist(seq, state, entries, snapshot, truncate_from, chunks, obsolete)
 
     def send_when_durable(self, message: Message) -> None:
-        """Queue a message once all currently pending writes are durable.
+        """Withhold `message` until all currently pending writes are durable, and then send it.
 
         The only message that this server addresses to itself is its own vote in a new term. Like
-        any other vote, that vote counts only once it is durable. If too many messages are waiting,
-        `message` is dropped, unless it is this server's own vote.
+        any other vote, that vote counts only once it is durable. If `Config.gated_messages_max`
+        messages are already waiting, `message` is dropped, unless it is this server's own vote.
         """
         core, seq = self._core, self._seq + self._dirty
         if seq <= self._confirmed:
@@ -223,7 +230,8 @@ class Durability:
         """Record that all writes up to and including `Persist(seq)` are durable.
 
         Returns:
-            The leader's snapshot that this write made durable, if any.
+            The snapshot received from a leader that these writes made durable, or None if there is
+            no such snapshot.
 
         Raises:
             UnknownSequence: `seq` was never returned by `poll`.

@@ -1,13 +1,13 @@
 """A buffer for messages that arrive before the entries that they depend on.
 
-This module holds those messages and limits how long a gap in the log may last.
+A follower buffers such a message until its log contains the preceding entries.
 
 Datagrams and multi-connection transports reorder messages. Without this buffer, each early message
 would be rejected, and the leader would resend everything in flight. Buffering a message is
 equivalent to receiving it later, so the protocol is unaffected.
 
-A gap that lasts longer than a heartbeat interval is treated as message loss, and is reported to the
-leader.
+If the missing entries do not arrive within a heartbeat interval, they are assumed to be lost. The
+follower rejects the next early message, so that the leader resends the entries.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from raft.server.core import Core
 
 
 class EarlyMessages:
-    """The current leader's messages that wait for earlier entries.
+    """The current leader's messages that arrived before the log entries that they depend on.
 
     Attributes:
         messages: The buffered messages with their sizes, keyed by the index that the log must reach
@@ -37,7 +37,9 @@ class EarlyMessages:
     def keep(self, message: AppendEntries | TimeoutNow, index: int, size: int) -> bool:
         """Buffer a message if the log has not reached `index`; return whether it was buffered.
 
-        The message is not buffered if the gap has lasted too long or the buffer is full.
+        The message is not buffered if the buffer is full, or if the buffered messages have waited
+        for missing entries for a heartbeat interval. `size` is the size of the message's entries in
+        bytes.
         """
         core, config, messages = self._core, self._core.config, self.messages
         if index <= core.log.last_index:
@@ -76,6 +78,6 @@ class EarlyMessages:
         return None
 
     def _forget(self) -> None:
-        """Drop the messages of a former leader."""
+        """Discard all buffered messages, which belong to an earlier term."""
         self.messages.clear()
         self._size = 0

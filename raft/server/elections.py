@@ -4,8 +4,8 @@ All role changes and term changes of a running server happen in this module. The
 log, but never modifies it.
 
 Source: Raft paper 5.2 and 5.4.1; dissertation 3.10 (transfer), 4.2.3 and 6.2 (stickiness), 9.6
-(pre-vote); raft-rs for priorities and for the commit index in votes. Without that commit index, a
-cluster of two servers can deadlock after one server is removed (etcd issue 12359).
+(pre-vote); raft-rs for priorities and for the commit index in votes. Without the commit index in
+vote messages, a cluster of two servers can deadlock after one server is removed (etcd issue 12359).
 """
 
 from __future__ import annotations
@@ -81,10 +81,10 @@ class Elections:
 
         The election timer restarts with a new random timeout, even if the later term came from a
         candidate that this server does not vote for. This behaviour matches etcd. In the paper, the
-        timer keeps running. The restart gives the new term's candidate time to win, and makes
-        candidates that split the last vote choose new timeouts. A candidate cannot postpone this
-        server's campaign for long by causing such restarts, because each delay requires a new term
-        and a successful pre-vote.
+        timer keeps running. Restarting the timer gives the new term's candidate time to win, and
+        makes candidates that split the last vote choose new timeouts. A candidate cannot postpone
+        this server's campaign for long by causing timer restarts, because each restart requires a
+        new term and a successful pre-vote.
         """
         core = self._core
         if core.role is LEADER:
@@ -146,7 +146,11 @@ class Elections:
         self._waiting_since = core.now
 
     def on_reload(self, before: Config) -> None:
-        """Choose a new election timeout if a reload changed its range; the timer keeps running."""
+        """Choose a new random election timeout if the new `Config` changes the timeout's range.
+
+        `before` is the previous `Config`. The time that has already elapsed counts towards the new
+        timeout.
+        """
         config, since = self._core.config, self._waiting_since
         timeouts = (before.election_timeout, before.election_timeout_limit)
         if timeouts != (config.election_timeout, config.election_timeout_limit):
@@ -154,7 +158,7 @@ class Elections:
             self._waiting_since = since
 
     def _follow(self, leader: str | None) -> None:
-        """Set the leader. Unless `leader` is None, record the current time as the last contact."""
+        """Set the known leader. Unless `leader` is None, also set `leader_heard_at` to now."""
         core = self._core
         if leader is not None:
             core.leader_heard_at = core.now
@@ -174,7 +178,11 @@ class Elections:
 
     @property
     def is_promotable(self) -> bool:
-        """Whether this server may campaign: it is electable, and its log has not regressed."""
+        """Whether this server may start an election.
+
+        The server must be a voter that is not a witness, must not have lost acknowledged entries,
+        must not be writing a leader's snapshot, and must have a term below `TERM_MAX`.
+        """
         core = self._core
         return (
             core.is_electable
@@ -184,7 +192,7 @@ class Elections:
         )
 
     def next_timeout(self) -> float | None:
-        """Return the time of the next campaign, or None if no campaign is scheduled."""
+        """Return when the election timeout expires; None if quiescent or unable to campaign."""
         core = self._core
         if core.quiescent or not self.is_promotable:
             return None
@@ -268,13 +276,16 @@ class Elections:
         self._durability.send_when_durable(own)
 
     def _claims(self) -> tuple[int, int, int, int, int]:
-        """Return this server's values for the fields that vote and pre-vote requests share."""
+        """Return the last log index and term, the commit index and its term, and the priority.
+
+        Both vote requests and pre-vote requests contain these five values.
+        """
         core = self._core
         log = core.log
         return log.last_index, log.last_term, core.commit, core.commit_term, core.config.priority
 
     def on_pre_vote_response(self, message: RequestPreVoteResponse) -> None:
-        """Begin the election if a quorum would vote for this server."""
+        """Count a pre-vote response, and start the election once a quorum has granted pre-votes."""
         self._learn_commit(message.commit, message.commit_term)
         core = self._core
         if core.role is not PRE_CANDIDATE or message.term != core.term + message.granted:
@@ -283,7 +294,7 @@ class Elections:
             self._ask(Cause.PRE_VOTE_WON)
 
     def on_vote_response(self, message: RequestVoteResponse) -> None:
-        """Become the leader if a quorum voted for this server."""
+        """Count a vote response, and become the leader once a quorum has granted its votes."""
         self._learn_commit(message.commit, message.commit_term)
         if self._core.role is CANDIDATE and self._wins_by(message):
             self._become_leader()
@@ -291,7 +302,8 @@ class Elections:
     def _wins_by(self, message: RequestVoteResponse | RequestPreVoteResponse) -> bool:
         """Count a voter's first response; return whether this server has now won the election.
 
-        After a lost election, the server waits for a leader or for the next timeout.
+        Repeated responses from the same voter are ignored. If the election is lost, the server
+        becomes a follower and waits for a leader or for the next election timeout.
         """
         core, configuration = self._core, self._core.configuration
         if message.source not in configuration.all_voters:
@@ -318,7 +330,10 @@ class Elections:
     # --- voters
 
     def _hears_leader(self, now: float) -> bool:
-        """Return whether a leader contacted this server within the last election timeout."""
+        """Return whether this server is the leader, or is in recent contact with the leader.
+
+        The contact is recent if it is less than `Config.election_timeout` before `now`.
+        """
         core = self._core
         if core.role is LEADER:
             return True
@@ -328,13 +343,14 @@ class Elections:
     def sticky_refusal(self, message: RequestVote | RequestPreVote) -> Refusal:
         """Return why leader stickiness denies a candidate of a later term, or `Refusal.NONE`.
 
-        Stickiness (dissertation 4.2.3) does not apply to a request from the leader itself, or to a
-        request caused by a leadership transfer.
+        Leader stickiness (dissertation 4.2.3) means that a server denies its vote while it is in
+        contact with a leader. Stickiness does not apply to a request from the leader itself, or to
+        a request caused by a leadership transfer.
 
-        Without check-quorum, stickiness applies to no request, not even to a pre-vote. The reason
-        is that a leader without check-quorum does not step down when it loses its quorum. With
-        stickiness, the few servers still in contact with that leader would block a new election.
-        etcd makes the same exception, but dissertation 9.6 does not.
+        If `Config.check_quorum` is false, stickiness is disabled for both votes and pre-votes. The
+        reason is that a leader without check-quorum does not step down when it loses its quorum.
+        With stickiness, the few servers still in contact with that leader would block a new
+        election. etcd makes the same exception, but dissertation 9.6 does not.
         """
         core = self._core
         transfer = type(message) is RequestVote and message.transfer
@@ -390,8 +406,8 @@ class Elections:
 
         A granted pre-vote carries the request's term, because the candidate would discard a
         response with the voter's term as stale. A denied pre-vote carries the voter's term, so that
-        a candidate in an earlier term learns that term. A denied vote carries the term of the
-        election, unless the voter is in a later term.
+        a candidate in an earlier term learns that term. A response to a `RequestVote` carries the
+        request's term or the voter's term, whichever is later.
         """
         core = self._core
         granted = refusal is NO_REFUSAL

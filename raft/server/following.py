@@ -2,7 +2,8 @@
 
 This module implements the consistency check, truncation and acknowledgements.
 
-Source: Raft paper 5.3 and figure 2 (AppendEntries); etcd-io/raft log.go for hints.
+Source: Raft paper 5.3 and figure 2 (AppendEntries); etcd-io/raft log.go for the hint in a
+rejection, which tells the leader which index to try next.
 """
 
 from __future__ import annotations
@@ -92,8 +93,9 @@ class Following:
     def _comes_early(self, message: AppendEntries) -> bool:
         """Buffer `message` if it may have arrived out of order; return whether it was buffered.
 
-        The leader sends several messages at a time only after it has found where the logs agree.
-        Until then, the leader waits for a response, so a mismatch cannot be due to reordering.
+        A message is buffered only if this server's log has already matched the leader's log in this
+        term. Before the first match, the leader sends one message at a time, so a mismatch cannot
+        be due to reordering.
         """
         return (
             self._agreed_term == message.term
@@ -102,7 +104,11 @@ class Following:
         )
 
     def _is_sound(self, message: AppendEntries) -> bool:
-        """Return whether a correct leader could have sent these entries."""
+        """Return whether a correct leader could have sent the entries in `message`.
+
+        The entries must begin at `prev_index + 1`, their terms must be from `prev_term` to the
+        message's term, and every configuration must have a voter.
+        """
         entries = message.entries
         runs, marks = entries.runs, entries.marks
         return (
@@ -113,7 +119,7 @@ class Following:
         )
 
     def _merge(self, message: AppendEntries) -> None:
-        """Append the missing entries; truncate the log only at a conflict (figure 2, rule 3).
+        """Append the entries that the log lacks; truncate only at a conflict (paper figure 2).
 
         A delayed message that lacks the newest entries must not remove entries that were
         acknowledged after it was sent.
@@ -174,7 +180,11 @@ class Following:
             core.emit(QuiescenceChanged(quiescent=True))
 
     def respond(self, leader: str, heartbeat_round: int) -> None:
-        """Send the leader a heartbeat response with this server's `regressed` flag and priority."""
+        """Send the leader a `HeartbeatResponse` for `heartbeat_round`.
+
+        The response also reports this server's election priority, and whether this server has lost
+        acknowledged entries.
+        """
         core = self._core
         core.send(
             HeartbeatResponse(

@@ -18,7 +18,7 @@ from raft.server.leading import Leader
 
 
 class _Batch:
-    """One forwarded batch: its number of proposals, its deadline, and its position in the log."""
+    """The proposals of one `forward` call: their number, deadline and position in the log."""
 
     __slots__ = ("count", "due", "ids", "leader")
 
@@ -30,12 +30,12 @@ class _Batch:
 
 
 class Forwarding:
-    """The forwarded batches of one server.
+    """Forwards batches of proposals to the leader, and reports the outcome of each batch.
 
     Attributes:
         leader: The leader state if this server is the leader, otherwise None. `Server` sets it.
-        batches: The pending batches by request number. All have the same timeout, so they are in
-            order of deadline.
+        batches: The pending batches by request number. The batches are in the order in which they
+            were forwarded, which is normally also the order of their deadlines.
     """
 
     def __init__(self, core: Core) -> None:
@@ -79,7 +79,7 @@ class Forwarding:
         core.send(answer)
 
     def _propose(self, payloads: tuple[bytes, ...]) -> LogIds:
-        """Propose a batch on behalf of another server."""
+        """Validate a follower's forwarded proposals, and append them to this leader's log."""
         config = self._core.config
         if self.leader is None:
             raise NotLeader
@@ -96,7 +96,7 @@ class Forwarding:
         return LogIds(self._core.term, first, first + len(payloads) - 1)
 
     def on_propose_response(self, message: ProposeResponse) -> None:
-        """Record a batch's position in the log, or report that it was dropped."""
+        """Record where the leader appended a forwarded batch, or report the batch as dropped."""
         batch = self.batches.get(message.request)
         if batch is None or batch.ids is not None or batch.leader != message.source:
             return  # A duplicate or late response.
@@ -108,7 +108,7 @@ class Forwarding:
         self.on_applied()
 
     def on_applied(self) -> None:
-        """Report the outcome of batches whose indexes have been applied."""
+        """Emit `ForwardFinished` for each forwarded batch whose last log index is now applied."""
         core = self._core
         for number, batch in list(self.batches.items()):
             ids = batch.ids
@@ -123,7 +123,10 @@ class Forwarding:
                 self._finish_in_parts(number, ids)
 
     def _finish_in_parts(self, number: int, ids: LogIds) -> None:
-        """Report the outcome of a batch that another leader replaced in part or in full."""
+        """Report a forwarded batch of which another leader overwrote some or all entries.
+
+        The entries that were not overwritten are reported as committed, and the rest as lost.
+        """
         log = self._core.log
         lost = next(i for i in range(ids.first, ids.last + 1) if log.term_at(i) != ids.term)
         if lost > ids.first:
@@ -134,7 +137,7 @@ class Forwarding:
     def _finish(
         self, number: int, outcome: Outcome, ids: LogIds | None = None, reason: Drop | None = None
     ) -> None:
-        """Report the outcome of a batch, and stop tracking the batch."""
+        """Emit `ForwardFinished` for the forwarded batch `number`, and stop tracking the batch."""
         del self.batches[number]
         self._core.emit(ForwardFinished(number, outcome, ids, reason, self._core.leader))
 
@@ -143,7 +146,7 @@ class Forwarding:
         return next(iter(self.batches.values())).due if self.batches else None
 
     def handle_timeout(self) -> None:
-        """Report the batches that have waited too long as expired."""
+        """Report each forwarded batch whose `Config.forward_timeout` has elapsed as expired."""
         while self.batches:
             number, batch = next(iter(self.batches.items()))
             if batch.due > self._core.now:

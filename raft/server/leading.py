@@ -37,15 +37,16 @@ class Leader:
     Args:
         core: The state that all components share.
         durability: Tracks how much of the local log is durable.
-        applying: Notified of the commit index.
+        applying: Advances the commit index and delivers committed entries to the application.
         transfer: Tracks a pending leadership transfer.
-        step_down: Ends this leadership.
+        step_down: Called with the cause to make this server a follower.
         confirmed: Called with the latest round of heartbeats that a quorum acknowledged.
 
     Attributes:
         first_index: Index of the empty entry that begins the term.
         replication: Replicates the log to the followers.
-        rounds: The rounds of heartbeats, and the lease.
+        rounds: Tracks which rounds of heartbeats a quorum has acknowledged, and the leader lease
+            that results from them.
     """
 
     def __init__(
@@ -89,7 +90,9 @@ class Leader:
             The index of the first entry.
 
         Raises:
-            ProposalDropped: Leadership is being transferred, or the backlog is full.
+            ProposalDropped: Leadership is being transferred, or the entries that are not yet
+                applied would exceed `Config.uncommitted_entries_max` or
+                `Config.uncommitted_size_max`.
         """
         core, log = self._core, self._core.log
         if core.applied < log.last_index or self._transfer.to is not None:
@@ -102,7 +105,11 @@ class Leader:
         return first
 
     def _check_room(self, count: int, size: int) -> None:
-        """Raise `ProposalDropped` during a leadership transfer, or if the backlog is full."""
+        """Raise `ProposalDropped` unless `count` more entries of `size` bytes can be accepted.
+
+        Entries are not accepted during a leadership transfer, or if the unapplied entries would
+        exceed `Config.uncommitted_entries_max` or `Config.uncommitted_size_max`.
+        """
         self._check_no_transfer()
         core, config = self._core, self._core.config
         waiting, waiting_size = core.log.last_index - core.applied, self._backlog_size
@@ -114,7 +121,7 @@ class Leader:
             raise ProposalDropped(Drop.DISK_BEHIND if disk_behind else Drop.BACKLOG_FULL, core.id)
 
     def _report_room(self) -> None:
-        """Emit `BacklogDrained` once the backlog has room again after a dropped proposal."""
+        """Emit `BacklogDrained` if the unapplied entries are below the count and size limits."""
         core, config = self._core, self._core.config
         waiting = core.log.last_index - core.applied
         if waiting < config.uncommitted_entries_max and (
@@ -124,12 +131,12 @@ class Leader:
             core.emit(BacklogDrained())
 
     def _check_no_transfer(self) -> None:
-        """Raise if a leadership transfer is in progress."""
+        """Raise `ProposalDropped` if a leadership transfer is in progress."""
         if self._transfer.to is not None:
             raise ProposalDropped(Drop.TRANSFERRING, self._transfer.to)
 
     def _appended(self, size: int) -> None:
-        """Schedule the write and the replication of new entries."""
+        """Schedule the disk write and the replication of newly appended entries of `size` bytes."""
         self._backlog_size += size
         self._backlog.append((self._core.log.last_index, size))
         self._durability.changed(size)
@@ -161,9 +168,10 @@ class Leader:
         return LogId(core.term, index)
 
     def on_applied(self) -> None:
-        """Remove applied entries from the backlog.
+        """Stop counting applied entries towards the limits on pending proposals.
 
-        If an applied joint configuration has `auto_leave` set, also propose to leave it.
+        If an applied joint configuration has `auto_leave` set, also propose to leave the joint
+        configuration.
         """
         backlog, core = self._backlog, self._core
         while backlog and backlog[0][0] <= core.applied:
@@ -193,7 +201,7 @@ class Leader:
         self.rounds.confirm()
 
     def _leave(self) -> None:
-        """Send the followers the commit index and step down, after a removal or a demotion.
+        """Send the followers the commit index and step down, as this leader is no longer a voter.
 
         The electable follower that was sent the most entries is asked to campaign immediately, so
         the cluster need not wait for an election timeout.
@@ -217,7 +225,7 @@ class Leader:
         self._core.send(TimeoutNow(heir.id, self._core.id, self._core.term, heir.next - 1))
 
     def _heirs(self) -> list[Progress]:
-        """Return the followers that are electable."""
+        """Return the followers that can become the leader: the voters that are not witnesses."""
         is_electable = self._core.configuration.is_electable
         return [peer for peer in self.replication.peers.values() if is_electable(peer.id)]
 
@@ -246,7 +254,7 @@ class Leader:
     # --- time
 
     def next_timeout(self) -> float | None:
-        """Return the time of the next timer, or None while the group is quiescent."""
+        """Return when the next heartbeat or quorum check is due, or None while quiescent."""
         if self._core.quiescent:
             return None
         due = self._heartbeat_due
@@ -288,7 +296,7 @@ class Leader:
         """Transfer leadership to `to`, as soon as `to` has all entries (dissertation 3.10).
 
         Raises:
-            TransferRefused: `to` is this server, or is not electable.
+            TransferRefused: `to` is this server, is not a voter, or is a witness.
         """
         core = self._core
         if to == core.id:
@@ -308,7 +316,11 @@ class Leader:
             self.replication.nudge(peer)
 
     def resign(self, cause: Cause) -> None:
-        """Step down, and ask a recently responsive follower to take over immediately."""
+        """Step down, and ask a follower to start an election immediately.
+
+        Only a follower that can be elected and has responded within the last election timeout is
+        asked. If there is no such follower, the leader still steps down.
+        """
         core = self._core
         since = core.now - core.config.election_timeout
         reachable = [
@@ -332,7 +344,11 @@ class Leader:
         )
 
     def quiesce(self) -> bool:
-        """Quiesce the group if all reachable members are up to date; return True on success."""
+        """Stop the heartbeats if the cluster is idle; return whether they were stopped.
+
+        The cluster is idle if no work is pending, a quorum is reachable, and all reachable members
+        are up to date.
+        """
         core = self._core
         peers = [peer for peer in self.replication.peers.values() if peer.id not in core.down]
         last = core.log.last_index

@@ -1,8 +1,8 @@
 """The in-memory log, with term lookup, slicing and conflict detection.
 
-The log holds the entries after a base, which is the last compacted entry. Payloads are in one list
-and terms are stored as runs, so appending, slicing or comparing thousands of entries takes a few
-operations.
+The log holds the entries after a base, which is the last compacted entry. The payloads are stored
+in one list, and the terms are run-length encoded. Appending, slicing or comparing thousands of
+entries therefore takes only a few list operations.
 
 Source: Raft paper figure 2 and 5.3; etcd-io/raft log.go for the search by term.
 """
@@ -38,7 +38,8 @@ class Log:
         base_term: Term of the entry at `base_index`; 0 if nothing was compacted.
         last_index: Index of the last entry; `base_index` if there is none.
         last_term: Term of the entry at `last_index`.
-        last_mark: Index of the last internal entry; 0 if there is none in memory.
+        last_mark: Index of the last empty entry or configuration entry; 0 if there is none in
+            memory.
     """
 
     def __init__(self, base_index: int = 0, base_term: int = 0) -> None:
@@ -60,7 +61,7 @@ class Log:
         return self.base_index + 1
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of an entry or of the base; None if the index is out of range."""
+        """Return the term at `index`, or None if `index` is outside `base_index..last_index`."""
         if index > self.last_index:
             return None
         runs = self._runs
@@ -106,8 +107,9 @@ class Log:
     def base_within(self, first: int, last: int, size_max: int) -> int:
         """Return the index up to which to compact so that at most `size_max` bytes remain.
 
-        The result is the lowest such index that is at least `first`. Entries after `last` are not
-        counted. An entry's size is its payload size plus `ENTRY_OVERHEAD`.
+        The result is the lowest index, from `first` to `last`, such that the entries after that
+        index and up to `last` have at most `size_max` bytes. An entry's size is its payload size
+        plus `ENTRY_OVERHEAD`.
         """
         begin = first - self.base_index
         payloads = self._payloads[begin : last - self.base_index]
@@ -115,7 +117,10 @@ class Log:
         return last - bisect_right(list(sizes), size_max)
 
     def marks(self, first: int, last: int) -> tuple[Mark, ...]:
-        """Return (index, configuration or None) for each internal entry from `first` to `last`."""
+        """Return the empty entries and configuration entries at indexes `first` to `last`.
+
+        Each item is (index, configuration); the configuration is None for an empty entry.
+        """
         return slice_marks(self._marks, first, last) if first <= self.last_mark else ()
 
     def has_configuration(self, first: int, last: int) -> bool:
@@ -133,7 +138,7 @@ class Log:
         return None
 
     def context_at(self, index: int) -> bytes:
-        """Return the payload of an entry that is in memory."""
+        """Return the payload at `index`; for a configuration entry, that is `Change.context`."""
         return self._payloads[index - self.base_index - 1]
 
     # --- appending as a leader
@@ -147,7 +152,10 @@ class Log:
     def append_mark(
         self, term: int, configuration: Configuration | None = None, context: bytes = b""
     ) -> int:
-        """Append an empty entry, or a configuration with its context; return its index."""
+        """Append a configuration entry with the payload `context`, and return the entry's index.
+
+        If `configuration` is None, an empty (no-op) entry is appended instead.
+        """
         index = self._grow(term, (context,))
         self._marks.append((index, configuration))
         self.last_mark = index
@@ -209,7 +217,7 @@ class Log:
         self.last_term = self._runs[-1][1] if self._runs else self.base_term
 
     def last_not_above(self, index: int, term: int) -> tuple[int, int]:
-        """Return (index, term) of the last entry that exceeds neither `index` nor `term`.
+        """Return (index, term) of the last entry with index <= `index` and term <= `term`.
 
         The result is the highest index at which this log can match a log that has `term` at
         `index`. The returned term is 0 if the entry is compacted.
@@ -227,7 +235,7 @@ class Log:
     # --- compaction
 
     def compact(self, index: int) -> None:
-        """Discard the entries up to `index`, which must be in memory."""
+        """Discard the entries up to and including `index`, which must be in memory."""
         term = self.term_at(index)
         assert term is not None
         count = index - self.base_index

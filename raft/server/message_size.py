@@ -13,8 +13,8 @@ from raft.config import Config
 from raft.entries import Entries
 from raft.membership.configuration import Configuration
 
-#: An `append_size_max` below this value leaves too little room for a header, and applies to
-#: payloads only.
+#: The smallest `Config.append_size_max`, in bytes, that limits the whole encoded message. A smaller
+#: setting leaves too little room for the header, and therefore limits only the payloads.
 ENCODED_LIMIT_MIN = 512
 # Maximum size of all fields except the server IDs, the entries, the chunk and configurations.
 _HEADER_SIZE = 208
@@ -29,7 +29,11 @@ def _header_size(to: str, source: str) -> int:
 
 
 def _configuration_size(configuration: Configuration) -> int:
-    """Return the maximum size of a configuration, which a message may carry in two encodings."""
+    """Return the maximum number of bytes that `configuration` adds to an encoded message.
+
+    A message may contain the configuration twice: once without and once with the cluster ID and the
+    removed server IDs.
+    """
     return 2 * (len(configuration.encode()) + _LENGTH_SIZE)
 
 
@@ -38,7 +42,8 @@ def trim_entries(
 ) -> Entries:
     """Return the longest prefix of `entries` whose `AppendEntries` fits in `size_max` bytes.
 
-    The result has at least one entry, even if that entry does not fit.
+    The result has at least one entry, even if that entry does not fit. If `size_max` is below
+    `ENCODED_LIMIT_MIN`, `entries` is returned unchanged.
     """
     if size_max < ENCODED_LIMIT_MIN:
         return entries
@@ -61,9 +66,9 @@ def trim_entries(
 
 
 def chunk_size(config: Config, configuration: Configuration, to: str, source: str) -> int:
-    """Return the chunk size for sending a snapshot whose configuration is `configuration`.
+    """Return the chunk size in bytes for sending a snapshot that has `configuration`.
 
-    If the header alone exceeds `Config.append_size_max`, the result is
+    If the message without a chunk already exceeds `Config.append_size_max`, the result is
     `Config.snapshot_chunk_size`, because smaller chunks would not fit either.
     """
     room = config.append_size_max - _header_size(to, source) - _configuration_size(configuration)

@@ -27,14 +27,17 @@ class OpenProposals:
         self.ranges: list[LogIds] = []
 
     def add(self, term: int, first: int) -> None:
-        """Track the uncommitted entries from `first` on, when this server's leadership ends."""
+        """Track the uncommitted entries of `term` at or after index `first`.
+
+        Call this method when this server stops being the leader of `term`.
+        """
         core = self._core
         first = max(first, core.commit + 1)
         if first <= core.log.last_index:
             self.ranges.append(LogIds(term, first, core.log.last_index))
 
     def on_applied(self) -> None:
-        """Report entries as lost if other entries were applied at their indexes."""
+        """Emit `ProposalsLost` for the tracked entries that the applied log shows to be lost."""
         ranges, self.ranges = self.ranges, []
         for ids in ranges:
             self._decide(ids)
@@ -62,18 +65,20 @@ class OpenProposals:
             self.ranges.append(LogIds(ids.term, applied + 1, ids.last))
 
     def expire(self) -> None:
-        """Report all undecided entries as expired.
+        """Emit `ProposalsExpired` for all tracked entries, and stop tracking them.
 
-        A server that was removed is sent no more entries, so it would never learn the outcome.
+        A server that was removed from the cluster is sent no more entries, so it would never learn
+        the outcome.
         """
         ranges, self.ranges = self.ranges, []
         for ids in ranges:
             self._core.emit(ProposalsExpired(ids))
 
     def abandon(self, term: int, first: int) -> None:
-        """Report the unapplied entries of `term` as expired, after the leader's disk stalled.
+        """Emit `ProposalsExpired` for the unapplied entries of `term` at or after index `first`.
 
-        Even the committed entries cannot be applied here until the disk recovers, so their clients
+        This method is called when this server steps down because its disk has stalled. Even the
+        committed entries cannot be applied on this server until the disk recovers, so their clients
         must retry at the next leader.
         """
         core = self._core
@@ -83,7 +88,7 @@ class OpenProposals:
             core.emit(ProposalsExpired(LogIds(term, first, core.log.last_index)))
 
     def replaced(self, index: int, term: int) -> None:
-        """Report the outcomes that can be inferred from a snapshot that replaces the log.
+        """Report tracked proposals as lost or expired when a leader's snapshot replaces the log.
 
         Args:
             index: Last index that the snapshot covers. Proposals at lower indexes are reported as

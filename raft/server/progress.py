@@ -1,6 +1,7 @@
 """A leader's view of one follower: its replicated entries, messages in flight and flow control.
 
-This module implements the three progress states and the in-flight window.
+This module implements the replication states (probe, replicate and snapshot), and tracks the
+messages that the follower has not yet acknowledged (the in-flight window).
 
 Source: Raft dissertation 10.2.1 (pipelining); etcd-io/raft tracker/progress.go, inflights.go.
 """
@@ -20,7 +21,7 @@ class ProgressState(Enum):
     REPLICATE = "replicate"
     """Messages are pipelined: several are in flight, each continuing the previous one."""
     SNAPSHOT = "snapshot"
-    """The follower needs compacted entries, so the leader sends a snapshot."""
+    """The leader has compacted entries that the follower needs, so it sends a snapshot."""
 
 
 # Final, so that compiled code does not look them up by name.
@@ -33,32 +34,36 @@ class Progress:
     """The leader's record of one follower's replication progress.
 
     Attributes:
-        id: The follower.
+        id: The follower's server ID.
         match: The last index up to which the follower's durable log matches the leader's (the
             paper's matchIndex). Invariant: match < next.
         next: Index of the next entry to send (nextIndex).
         state: The replication state: PROBE, REPLICATE or SNAPSHOT.
-        paused: Whether a probe is waiting for its response; used only in the PROBE state.
-        probe_due: Whether to send a message even without new entries, because the last responses
-            may have been lost.
+        paused: Whether sending is paused until the follower responds to the last `AppendEntries`;
+            used only in the PROBE state.
+        probe_due: Whether to send an `AppendEntries` even if there are no new entries, because the
+            last responses may have been lost.
         sent_commit: The last commit index that was sent to the follower.
         heard_at: Time of the follower's last response in this term, in seconds.
         round: The latest heartbeat round that the follower acknowledged.
-        round_due: The round of the heartbeat that is waiting to be sent; 0 if there is none.
+        round_due: The round number of the next heartbeat to this follower; 0 if no heartbeat is
+            waiting to be sent.
         is_witness: Whether the follower is a witness, which receives no payloads.
-        ends: The last index of each unacknowledged message with entries, in order.
+        ends: The index of the last entry in each unacknowledged `AppendEntries`, in the order sent.
+            Messages without entries are not listed.
         inflight_size: Total size of the entries in the unacknowledged messages, in bytes.
         queued: Whether `intent` is in the output queue.
-        gone: Whether leadership has ended or the follower was removed. If so, nothing more is sent.
+        gone: Whether this server is no longer the leader, or the follower was removed from the
+            cluster. In either case, nothing more is sent to the follower.
         intent: The reusable output queue item that builds the next message to this follower when
             the item is polled.
         sending: The snapshot transfer in progress; used only in the SNAPSHOT state.
         snapshot_index: Index of the last snapshot sent to the follower; 0 once the follower has
             caught up.
-        rejected_size: Size of the last snapshot that the follower rejected. None if the follower
-            has rejected no snapshot, or has since entered REPLICATE.
+        rejected_size: Size in bytes of the last snapshot that the follower rejected. None if the
+            follower has rejected no snapshot, or has since entered REPLICATE.
         is_regressed: Whether the follower reported that it lost entries and does not vote.
-        priority: The priority that the follower reported.
+        priority: The election priority (`Config.priority`) that the follower reported.
     """
 
     __slots__ = (
@@ -112,7 +117,10 @@ class Progress:
         self.inflight_size = 0
 
     def sent(self, last: int, size: int) -> None:
-        """Record that a message with entries up to `last` was sent in the REPLICATE state."""
+        """Record a sent message that has `size` bytes of entries and ends at index `last`.
+
+        Call this method only in the REPLICATE state.
+        """
         self.next = last + 1
         self.ends.append(last)
         self._sizes.append(size)
@@ -120,7 +128,7 @@ class Progress:
 
     @property
     def inflight_size_before_last(self) -> int:
-        """A lower bound on `inflight_size` at the time when the last in-flight message was sent."""
+        """The size in bytes of the entries in all unacknowledged messages except the newest."""
         return self.inflight_size - self._sizes[-1]
 
     def acknowledged(self, index: int) -> bool:
@@ -171,7 +179,7 @@ class Progress:
         self.probe()
 
     def probe(self) -> None:
-        """Enter PROBE to find where the logs match, starting after `match`."""
+        """Enter the PROBE state to find where the logs match; set `next` to `match + 1`."""
         self._enter(PROBE)
         self.next = self.match + 1
         self.sent_commit = min(self.sent_commit, self.match)
@@ -189,7 +197,7 @@ class Progress:
         self.sending = sending
 
     def _enter(self, state: ProgressState) -> None:
-        """Change the state, and clear the in-flight window."""
+        """Set the replication state, and stop tracking the unacknowledged messages."""
         self.state = state
         self.paused = False
         self.sending = None

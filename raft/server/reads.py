@@ -3,15 +3,16 @@
 This module holds the pending reads of the local application and, on a leader, of followers.
 
 A read is linearizable at a leader's commit index if a quorum confirms that server's leadership
-after the read began. The leader therefore records its commit index and starts a heartbeat round,
-which is shared by all reads that begin before the driver polls the round's heartbeats. The read may
-proceed once a quorum has acknowledged the round and the index is applied. A leader does not know
-the commit index until it has committed an entry of its own term, even in a single-server cluster.
+after the read began. The leader therefore records its commit index as the read index, and starts a
+heartbeat round. All reads that begin before the driver polls the round's heartbeats share that
+round. The read may proceed once a quorum has acknowledged the round and the index is applied. A
+leader does not know the commit index until it has committed an entry of its own term, even in a
+single-server cluster.
 
-A follower's request is itself an acknowledgement: the request is sent after the read began, and
-carries the follower's term. If that term is the leader's term, and the two servers are a quorum,
-the leader responds without a heartbeat round. With three voters, a follower's read therefore takes
-two messages instead of six.
+A follower's `ReadIndex` request itself confirms the leadership on that follower's behalf: the
+request is sent after the read began, and carries the follower's term. If that term is the leader's
+term, and the two servers are a quorum, the leader responds without a heartbeat round. With three
+voters, a follower's read therefore takes two messages instead of six.
 
 A read is retried when the leader changes or a response may have been lost, so it fails only by
 timing out.
@@ -36,15 +37,15 @@ from raft.server.leading import Leader
 
 
 class Reads:
-    """The reads of one server.
+    """Tracks the pending linearizable reads of one server, and reports their outcomes.
 
     Attributes:
         leader: The leader state if this server is the leader, otherwise None. `Server` sets it.
-        pending: The local application's reads that have no outcome yet.
+        pending: The request numbers of the local application's reads that have no outcome yet.
         postponed: On a leader, reads that wait for an entry of this term to commit, as (requesting
             server, request number).
-        unconfirmed: On a leader, reads that wait for a quorum, as (heartbeat round, read index,
-            requesting server, request number).
+        unconfirmed: On a leader, reads that wait for a quorum to acknowledge a heartbeat round, as
+            (heartbeat round, read index, requesting server, request number).
     """
 
     def __init__(self, core: Core) -> None:
@@ -68,7 +69,7 @@ class Reads:
     # --- local reads
 
     def read(self, now: Time, *, lease: bool) -> int:
-        """Begin a read; return its number.
+        """Begin a linearizable read, and return the request number that identifies the read.
 
         Raises:
             ReadRefused: Too many reads are pending, or lease reads are disabled.
@@ -92,7 +93,10 @@ class Reads:
         return number
 
     def _ask(self) -> None:
-        """Request a read index for the reads that were not sent to any leader yet."""
+        """Request a read index for the local reads that have no request in progress.
+
+        Nothing is requested while the leader is unknown.
+        """
         core = self._core
         if not self._unasked or core.leader is None:
             return
@@ -109,7 +113,10 @@ class Reads:
             core.outputs.append(self._intent)
 
     def _render(self, _: None) -> SendMessage | None:
-        """Return the queued `ReadIndex` message. Reads that begin later need a new message."""
+        """Return the queued `ReadIndex` message, or None if the message is no longer needed.
+
+        Reads that begin after this call cannot share the message.
+        """
         number, self._joinable = self._joinable, None
         if number is None:
             return None  # The leader changed, or all reads of the request have expired.
@@ -119,7 +126,7 @@ class Reads:
         """Return a request for a read index.
 
         A server that lost part of its disk may have forgotten a later term, so such a server sends
-        term 0, which confirms nothing.
+        term 0. The leader does not count a request with term 0 as a confirmation of its leadership.
         """
         core = self._core
         assert core.leader is not None
@@ -142,7 +149,11 @@ class Reads:
         self._core.emit(ReadFailed(number, reason, self._core.leader))
 
     def on_applied(self) -> None:
-        """Complete reads whose index is now applied, and serve the postponed reads."""
+        """Complete the reads whose read index is now applied.
+
+        On a leader that has now committed an entry of its term, also start confirming the reads
+        that were waiting for that commit.
+        """
         if self._answered:
             answered, self._answered = self._answered, []
             for number, index in answered:
@@ -155,7 +166,7 @@ class Reads:
 
     @property
     def is_idle(self) -> bool:
-        """Whether no local or remote read is pending."""
+        """Whether no read is pending, either for the local application or for a follower."""
         return not (self.pending or self.postponed or self.unconfirmed)
 
     def begin_leading(self, leader: Leader) -> None:
@@ -164,7 +175,10 @@ class Reads:
         self._ask()
 
     def on_leader_changed(self) -> None:
-        """Resend all pending reads to the next leader."""
+        """Restart the local reads that have no read index yet, so that the new leader serves them.
+
+        Pending requests from followers are dropped.
+        """
         if self.is_idle:
             return
         own = self._core.id
@@ -200,7 +214,11 @@ class Reads:
     # --- the leader's part
 
     def _serve(self, source: str, number: int) -> None:
-        """Serve a read at the current commit index, once a quorum confirms the leadership."""
+        """Queue the read `number` of the server `source` until a quorum confirms the leadership.
+
+        The read index is the current commit index. If this leader has not yet committed an entry of
+        its term, the read is postponed until such an entry is committed.
+        """
         leader = self.leader
         assert leader is not None
         if leader.has_committed:
@@ -210,14 +228,21 @@ class Reads:
             self.postponed.append((source, number))
 
     def on_confirmed(self, confirmed: int) -> None:
-        """Complete the reads of all rounds up to `confirmed`, which a quorum acknowledged."""
+        """Complete the reads that waited for a heartbeat round numbered `confirmed` or lower.
+
+        A quorum has acknowledged the round `confirmed`.
+        """
         unconfirmed = self.unconfirmed
         while unconfirmed and unconfirmed[0][0] <= confirmed:
             _, index, source, number = unconfirmed.popleft()
             self._answer(source, number, index)
 
     def _answer(self, source: str, number: int, index: int) -> None:
-        """Complete a read, which is linearizable once `index` is applied."""
+        """Give the read `number` of the server `source` its read index, `index`.
+
+        A follower's read gets a `ReadIndexResponse`. A local read gets `ReadReady` once `index` is
+        applied.
+        """
         core = self._core
         if source != core.id:
             core.send(ReadIndexResponse(source, core.id, core.term, number, index))
@@ -252,7 +277,11 @@ class Reads:
         return message.term == core.term and result is VoteResult.WON
 
     def on_read_index_response(self, message: ReadIndexResponse) -> None:
-        """Complete the reads of a request, once its read index is applied."""
+        """Handle the leader's response to a `ReadIndex` request.
+
+        The request's reads complete once the read index is applied. If the leader rejected the
+        request, the reads are retried at the next heartbeat.
+        """
         if message.request not in self._asked or message.request == self._joinable:
             return  # A duplicate, or the response to a request from before a restart.
         if message.source != self._core.leader:
@@ -272,7 +301,7 @@ class Reads:
         return self._deadlines[0][0] if self._deadlines else None
 
     def handle_timeout(self) -> None:
-        """Report the reads that have waited too long as failed."""
+        """Emit `ReadFailed` for each local read whose `Config.read_timeout` has elapsed."""
         core, deadlines = self._core, self._deadlines
         if not deadlines or deadlines[0][0] > core.now:
             return
