@@ -13,11 +13,12 @@ except in
 - `RequestPreVote`, which carries the term in which its sender would campaign, and a granted
   `RequestPreVoteResponse`, which repeats that term;
 - `Propose`, `ReadIndex` and `TransferLeadership`, which are client requests forwarded by a
-  follower. They may carry term 0. They are never stale, and never change the receiver's term.
+  follower. These three messages may carry term 0. They are never rejected for a stale term, and
+  never change the receiver's term.
 
 Every message also has `cluster_id`: the sender's cluster ID, or "" if the ID is unknown.
-`cluster_id` is not listed in `fields` and is ignored by comparisons. A custom codec should transmit
-the ID and set the attribute.
+`cluster_id` is not listed in a message class's `fields` attribute, and is ignored by comparisons. A
+custom codec should transmit the cluster ID, and set `cluster_id` on the decoded message.
 
 Some field names are shorter than in the paper: `prev_index` is prevLogIndex, `commit` is
 leaderCommit, `last_index` in a vote request is lastLogIndex, and `index` and `index_term` in a
@@ -46,7 +47,7 @@ _NO_CLUSTER_ID: Any = ""
 class Refusal(Enum):
     """Why a vote was denied; `NONE` means that the vote was granted.
 
-    Add new members at the end: `raft.codec` encodes a member by its position.
+    Add new values at the end, because `raft.codec` encodes a value as its position in this enum.
     """
 
     NONE = ""
@@ -71,7 +72,7 @@ class _Message:
 
 
 class AppendEntries(Value):
-    """Entries from the leader. A message without entries checks whether the logs match.
+    """The leader's request to append entries; without entries, a check that the logs match.
 
     Attributes:
         prev_index: Index of the entry that precedes `entries`.
@@ -115,8 +116,8 @@ class AppendEntriesResponse(Value):
             follower's last entry that has an index of at most `index` and a term of at most the
             request's `prev_term`.
         hint_term: On rejection, the term of the entry at `hint_index`; 0 if unknown.
-        regressed: Whether the follower lost entries that it had acknowledged; if so, `index` is the
-            last index that the follower is certain to have.
+        regressed: Whether the follower lost entries that it had acknowledged; if so, `rejected` is
+            true and `index` is the follower's commit index.
     """
 
     __match_args__ = (
@@ -162,10 +163,11 @@ class Heartbeat(Value):
             conflicting entry.
         match: The last index that the receiver acknowledged in this term. A receiver with a shorter
             log has lost entries.
-        round: Number of the heartbeat round within the term. The response echoes this number. The
-            value is 0 if the message only updates `commit` and needs no response.
-        quiesce: Whether the leader is stopping its heartbeats. If so, an up-to-date receiver stops
-            its election timer.
+        round: The sequence number, within the term, of the round of heartbeats that the leader
+            sends to all followers. The response echoes this number. The value is 0 if the message
+            only updates `commit` and needs no response.
+        quiesce: Whether the leader stops sending heartbeats after this message, because the cluster
+            is idle. If so, an up-to-date receiver stops its election timer.
     """
 
     __match_args__ = ("to", "source", "term", "commit", "match", "round", "quiesce")
@@ -197,8 +199,10 @@ class HeartbeatResponse(_Message):
     """The response to `Heartbeat`.
 
     Attributes:
-        round: The heartbeat's round; 0 in an unsolicited response, which wakes a quiescent leader.
-        regressed: Whether the follower lost acknowledged entries and does not vote.
+        round: The `Heartbeat.round` that is acknowledged. The value is 0 if the follower sends the
+            response unprompted, to report its priority or to wake a quiescent leader.
+        regressed: Whether the follower has lost entries that it had acknowledged, and therefore
+            does not vote.
         priority: The follower's `Config.priority`.
     """
 
@@ -217,7 +221,8 @@ class _Candidacy(_Message):
         commit: The candidate's commit index.
         commit_term: Term of the entry at `commit`. If the receiver's log contains that entry, the
             receiver may advance its commit index to `commit`.
-        priority: The candidate's priority.
+        priority: The candidate's election priority (`Config.priority`); a higher priority is
+            preferred.
     """
 
     last_index: int
@@ -233,7 +238,7 @@ class _Vote(_Message):
 
     Attributes:
         granted: Whether the vote or pre-vote is granted.
-        refusal: Why the vote was denied.
+        refusal: Why the vote was denied; `Refusal.NONE` if the vote was granted.
         commit: The voter's commit index.
         commit_term: Term of the entry at `commit`.
     """
@@ -249,8 +254,8 @@ class RequestVote(_Candidacy):
     """A candidate's vote request, sent only once the candidate's term and log are durable.
 
     Attributes:
-        transfer: Whether the election is a leadership transfer. Voters then consider the request
-            even if they are in contact with a leader.
+        transfer: Whether a leadership transfer caused the election. If true, voters consider the
+            request even if they are in contact with a leader.
     """
 
     transfer: bool = False
@@ -276,16 +281,16 @@ class RequestPreVoteResponse(_Vote):
 
 @attrs.define
 class InstallSnapshot(_Message):
-    """A chunk of the leader's snapshot, for a follower that needs compacted entries.
+    """A chunk of the leader's snapshot, for a follower that lacks entries the leader compacted.
 
     Attributes:
         index: Last index that the snapshot covers.
         index_term: Term of the entry at `index`.
         configuration: The configuration as of `index`.
         configuration_index: Index of the entry with that configuration.
-        size: Size of the whole snapshot.
+        size: Size of the whole snapshot in bytes.
         checksum: CRC-32 of the whole snapshot.
-        offset: The chunk's offset in the snapshot.
+        offset: The chunk's byte offset in the snapshot.
         chunk: The chunk's data. Only the last chunk is smaller than the leader's chunk size.
     """
 
@@ -306,7 +311,7 @@ class InstallSnapshotResponse(_Message):
     The follower confirms a complete snapshot with a successful `AppendEntriesResponse`.
 
     Attributes:
-        index: The snapshot's index.
+        index: The last log index that the snapshot covers.
         offset: Number of bytes received so far, which is the offset of the next chunk.
         refused: Whether the follower rejects the whole snapshot (too large, or damaged).
     """
@@ -318,12 +323,12 @@ class InstallSnapshotResponse(_Message):
 
 @attrs.define
 class TimeoutNow(_Message):
-    """The leader's request that the receiver campaign immediately, to transfer leadership.
+    """The leader's request that the receiver start an election now, to transfer leadership.
 
     Attributes:
-        index: Index of the last entry that the leader sent. If this message arrives before those
-            entries, the receiver waits for the entries, because it cannot win the election without
-            them. The value is 0 if the sender omitted the field.
+        index: Index of the last entry that the leader sent. If the receiver's log has not reached
+            `index`, the receiver waits for the missing entries, because it cannot win the election
+            without them. The value is 0 if the sender omitted the field.
     """
 
     index: int = 0
@@ -344,8 +349,9 @@ class TransferLeadership(_Message):
 class ReadIndex(_Message):
     """A follower's request for the read index of a linearizable read.
 
-    If `term` is the leader's term, the request also counts as the follower's confirmation of the
-    leadership. With any other term, including 0, the leader starts a heartbeat round.
+    If `term` is the leader's term, and the leader and the follower together are a quorum, the
+    request itself confirms the leadership. Otherwise the leader confirms its leadership with a
+    round of heartbeats before it responds.
 
     Attributes:
         request: A request ID that the response echoes; never reused, even after a restart.
@@ -360,9 +366,10 @@ class ReadIndexResponse(_Message):
 
     Attributes:
         request: The request ID from the `ReadIndex`.
-        index: The read is linearizable once this index is applied.
-        refused: Whether the request was rejected, because the server is not the leader or has too
-            many pending reads.
+        index: The read index: the follower may serve the read once it has applied the log up to
+            this index. The value is 0 if `refused` is true.
+        refused: Whether the request was rejected, because the responding server is not the leader
+            or has too many pending reads.
     """
 
     request: int
@@ -390,8 +397,8 @@ class ProposeResponse(_Message):
     Attributes:
         request: The request ID from the `Propose`.
         log_term: Term of the proposals' entries.
-        first_index: Index of the first entry.
-        reason: Why the proposals were dropped, or None.
+        first_index: Log index of the first proposal; 0 if the proposals were dropped.
+        reason: Why the proposals were dropped, or None if they were appended to the log.
     """
 
     request: int

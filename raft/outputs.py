@@ -2,8 +2,8 @@
 
 Effects are named in the imperative, and events in the past tense. All outputs share one queue, in
 order of occurrence. `SendMessage`, `Persist` and `EntriesCommitted` are built when they are polled,
-so the work between two polls is batched. These three are created on hot paths and are not frozen;
-never modify them.
+so the work between two polls is batched. For speed, these three classes are not frozen; never
+modify their instances.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ class Role(Enum):
 
 
 class SendMessage(Value):
-    """Send `message` to the server `message.to`. Delivery may be unreliable.
+    """A request to send `message` to the server `message.to`. Delivery may be unreliable.
 
-    The message may be sent immediately. A message that depends on a write is output only after
-    `persisted`.
+    The message may be sent immediately. If a message depends on a disk write, `Raft.poll` returns
+    the message only after `Raft.persisted` has reported that write.
     """
 
     __match_args__ = ("message",)
@@ -54,20 +54,22 @@ class SendMessage(Value):
 
 
 class Persist(Value):
-    """Write this state durably, then call `persisted(seq)`.
+    """A request to write Raft state to disk durably, and then to call `Raft.persisted(seq)`.
 
     `Persist`s must reach the disk in order. Several `Persist`s may share one sync, and one
     `persisted` call with the last `seq` reports them all. A server that cannot write must stop:
     never report a write that is not durable.
 
     Apply the fields in this order, atomically: `truncate_from`, `snapshot`, `entries`,
-    `hard_state`. A snapshot that contradicts the log, or lies beyond its end, always comes with a
-    `truncate_from` that removes the entries after the snapshot's index.
+    `hard_state`. If `snapshot` conflicts with the stored log, or its index is beyond the end of the
+    stored log, `truncate_from` is always set to remove the entries after the snapshot's index.
 
     Attributes:
         seq: The sequence number; the first is 1.
-        hard_state: Replaces the stored hard state.
-        snapshot: If not None, replaces the stored snapshot. Delete the entries up to its index.
+        hard_state: The term, the vote, the commit index and the `regressed` flag, which replace the
+            stored values.
+        snapshot: If not None, replaces the stored snapshot. Also delete the stored entries up to
+            and including the snapshot's index.
         entries: The entries to store, which replace all stored entries at or after
             `entries.first_index`. If `entries` is empty, no entry is replaced.
         truncate_from: If above 0, delete the entry at this index and all later ones.
@@ -109,7 +111,7 @@ class Persist(Value):
 
 @frozen
 class PersistGroups:
-    """A combined write of `raft.groups.Groups`: store it durably, then call `persisted(seq)`.
+    """A request to write the state of several Raft groups, then call `Groups.persisted(seq)`.
 
     Attributes:
         seq: The sequence number; the first is 1.
@@ -129,14 +131,15 @@ class EntriesCommitted(Value):
     """Entries are committed, and durable on this server: apply them in order.
 
     Each index is delivered once, without gaps, starting after `Stored.applied` or the last
-    installed snapshot. A proposal's outcome is known when its `LogId` is delivered.
+    installed snapshot. A proposal is committed if an entry with the term and index of its `LogId`
+    is delivered.
 
     A witness stores each command as an empty entry. A witness therefore has no commands to apply,
     and needs no application.
 
     Attributes:
-        entries: The newly committed entries, including internal entries. `commands()` returns only
-            the application's entries.
+        entries: The newly committed entries, including no-op entries and configuration entries.
+            `commands()` returns only the application's commands.
     """
 
     __match_args__ = ("entries",)
@@ -146,7 +149,7 @@ class EntriesCommitted(Value):
         self.entries = entries
 
     def commands(self) -> Iterable[tuple[int, bytes]]:
-        """Return the index and payload of each command, skipping internal entries."""
+        """Return the (index, payload) of each command; skip no-op and configuration entries."""
         return self.entries.commands()
 
 
@@ -164,14 +167,17 @@ class SnapshotInstalled:
 
 @frozen
 class SnapshotChunkRequested:
-    """A follower needs a chunk of a streamed snapshot: read it and call `snapshot_chunk_read`.
+    """A request to read a chunk of a snapshot file, which the leader will send to a follower.
 
-    Only a server with `Stored.streaming` emits this event. Reads may finish in any order.
+    Pass the chunk to `Raft.snapshot_chunk_read`.
+
+    A server emits this event only if `Stored.streaming` is true. The requested chunks may be
+    supplied in any order.
 
     Attributes:
         file: The file to read from.
-        offset: The chunk's offset in the file.
-        size: The size of the chunk.
+        offset: The chunk's byte offset in the file.
+        size: The size of the chunk in bytes.
         header: The message that will carry the chunk.
     """
 
@@ -200,8 +206,8 @@ class ProposalsExpired:
 
     The event has three possible causes. A snapshot from another leader may have replaced the
     entries, this server may have been removed from the cluster, or this server's disk may have
-    stalled. With sessions (`raft.sessions`), the commands can safely be proposed again at another
-    server.
+    stalled. If the application deduplicates commands with client sessions (`raft.sessions`), the
+    commands can safely be proposed again at another server.
 
     Attributes:
         ids: The IDs of the affected entries, which are consecutive and have the same term.
@@ -222,8 +228,8 @@ class Outcome(Enum):
     EXPIRED = "expired"
     """The outcome is unknown: the proposal may or may not take effect.
 
-    Either `Config.forward_timeout` expired, or the entries were compacted before the server could
-    check them.
+    Either `Config.forward_timeout` expired, or the proposal's log entries were compacted before
+    this server could check whether they still had the proposal's term.
     """
 
 
@@ -231,13 +237,14 @@ class Outcome(Enum):
 class ForwardFinished:
     """The outcome of a batch of proposals that was passed to `forward`.
 
-    For a committed batch, this event follows `EntriesCommitted`. A batch that was only partly
-    committed produces two events, first `COMMITTED` and then `LOST`.
+    For a committed batch, this event comes after the `EntriesCommitted` that contains the batch. A
+    batch that was only partly committed produces two events, first `COMMITTED` and then `LOST`.
 
     Attributes:
         request: The number that `forward` returned.
         outcome: The outcome of the batch.
-        ids: The position of the batch in the log, if known.
+        ids: The term and indexes of the entries to which `outcome` applies, or None if they are
+            unknown.
         reason: Why the batch was dropped; None unless `outcome` is `DROPPED`.
         leader: The leader, or None if the leader is unknown.
     """
@@ -254,14 +261,15 @@ class LogRegression:
     """This server lost entries that it had acknowledged: its disk lost a write after a sync.
 
     The server continues to receive entries, but neither votes nor campaigns until it has been
-    demoted to a learner (or removed) and made a voter again. Even then, the server does not vote in
-    the term in which that membership change was made. If the disk also lost the record of a vote
-    that the server cast in a later term, the server could vote twice in that later term. The only
-    way to prevent a double vote is to replace the server with one that has a new ID.
+    demoted to a learner (or removed) and made a voter again. After that membership change, the
+    server still does not vote in the term in which the change was made. If the disk also lost the
+    record of a vote that the server cast in a later term, the server could vote twice in that later
+    term. The only way to prevent a double vote is to replace the server with one that has a new ID.
 
     Attributes:
         last_index: Index of the last entry in the local log.
-        expected_index: The minimum index that the log should have reached.
+        expected_index: The index that the local log should at least have reached, such as the last
+            index that this server acknowledged to the leader.
     """
 
     last_index: int
@@ -276,7 +284,7 @@ class FollowerRegressed:
     learner and promoted again (see `LogRegression`). Each new leader reports the follower again.
 
     Attributes:
-        id: The follower.
+        id: The follower's server ID.
     """
 
     id: str
@@ -290,7 +298,7 @@ class ReadFailure(Enum):
 
     NO_LEADER = "no leader is known"
     LEADER_CHANGED = "the leader changed meanwhile"
-    """Never reported, because the read is resent to the next leader. Kept for compatibility."""
+    """Unused, because a read is resent when the leader changes. Kept for compatibility."""
     REFUSED = "the asked leader could not tell"
     """Never reported, because a rejected read is retried. Kept for compatibility."""
     EXPIRED = "no quorum answered in time"
@@ -369,7 +377,7 @@ class LeaderChanged:
     """This server learned of a new leader, or no longer knows the leader.
 
     Attributes:
-        leader: The leader's ID, or None.
+        leader: The new leader's ID, or None if the leader is now unknown.
         term: The current term.
     """
 
@@ -384,8 +392,9 @@ class ElectionFailed:
     Attributes:
         term: The term for which the server campaigned.
         pre_vote: Whether the failed election was a pre-vote.
-        refusals: The voters that denied their votes, with their reasons, sorted by ID.
-            `Refusal.NOT_A_MEMBER` suggests that this server was removed without being notified.
+        refusals: A pair (server ID, reason) for each voter that denied its vote, sorted by ID.
+            `Refusal.NOT_A_MEMBER` suggests that this server was removed from the cluster without
+            being notified.
     """
 
     term: int
@@ -399,7 +408,8 @@ class ConfigurationChanged:
 
     This event comes before the `EntriesCommitted` of later entries, and after the
     `EntriesCommitted` of earlier entries. After a restart, this event also follows the
-    `SnapshotInstalled` of the stored snapshot. In that case, `previous` is an empty configuration.
+    `SnapshotInstalled` of the stored snapshot. In the event after a restart, `previous` is an empty
+    configuration.
 
     Attributes:
         configuration: The new configuration.
@@ -429,7 +439,7 @@ class TransferFinished:
     """A leadership transfer, started by `transfer` or by `Config.priority_transfer`, has ended.
 
     Attributes:
-        to: The transferee.
+        to: The ID of the server that was to become the leader.
         outcome: How the transfer ended.
     """
 
@@ -439,12 +449,16 @@ class TransferFinished:
 
 @frozen
 class BacklogDrained:
-    """This leader accepts proposals again, after it dropped some because of a full backlog."""
+    """This leader accepts proposals again, after it dropped a proposal for lack of capacity.
+
+    A leader drops proposals while its unapplied entries are at the limit
+    `Config.uncommitted_entries_max` or `Config.uncommitted_size_max`.
+    """
 
 
 @frozen
 class QuiescenceChanged:
-    """This server became quiescent (stopped its timers), or woke up."""
+    """This server stopped its timers because the cluster is idle (`quiescent`), or resumed them."""
 
     quiescent: bool
 

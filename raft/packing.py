@@ -1,7 +1,8 @@
 """Encoding of entries as flat columns of bytes, for the wire and for the disk.
 
-Numbers are encoded as a column of little-endian integers. Byte strings are encoded as a column of
-lengths and one blob. Nothing is nested, so decoding malicious input takes memory proportional to
+A column is one byte string that holds the same field of many entries. Numbers are encoded as a
+column of little-endian integers. Byte strings are encoded as a column of lengths and a blob, which
+is their concatenation. Nothing is nested, so decoding malicious input takes memory proportional to
 its length, and each entry costs one slice. `raft.codec` and `raft.wal` put the columns into msgpack
 arrays.
 
@@ -22,13 +23,15 @@ from raft.entries import INDEX_MAX, NO_ENTRIES, TERM_MAX, Entries, Mark, TermRun
 from raft.membership.configuration import Configuration
 
 ENTRIES_COLUMNS = 8
-"""The number of columns that encode a sequence of entries."""
+"""The number of msgpack array elements (columns) that encode a sequence of entries."""
 
 Columns: TypeAlias = tuple[int, bytes, bytes, bytes, bytes, bytes, bytes, bytes]
 """The columns that encode a sequence of entries.
 
-In order, they are the first index; the term runs, as alternating index and term; the payloads'
-lengths and blob; the indexes of empty entries; and the configurations' indexes, lengths and blob.
+Column 0 is the first entry's index. Column 1 has the first index and the term of each run of
+entries with the same term. Columns 2 and 3 are the payloads' lengths and the concatenated payloads.
+Column 4 has the indexes of the empty entries. Columns 5 to 7 are the configuration entries'
+indexes, the lengths of the encoded configurations, and the concatenated configurations.
 """
 
 _SUPPLEMENT = b"cfg"
@@ -50,15 +53,15 @@ def describe_number(value: object) -> str:
 
 
 def pack_numbers(numbers: Sequence[int]) -> bytes:
-    """Return integers, each from 0 to 2**64 - 1, as one column."""
+    """Encode integers, each from 0 to 2**64 - 1, as consecutive 8-byte little-endian values."""
     return struct.pack(f"<{len(numbers)}Q", *numbers)
 
 
 def unpack_numbers(column: bytes) -> tuple[int, ...]:
-    """Return the integers of a column.
+    """Decode `column`, the result of `pack_numbers`, into its integers.
 
     Raises:
-        ValueError: `column` is not a column of numbers.
+        ValueError: `column` is not `bytes`, or its length is not a multiple of 8.
     """
     if type(column) is not bytes or len(column) % 8:
         raise ValueError("a packed list of integers must be bytes whose length is a multiple of 8")
@@ -66,7 +69,10 @@ def unpack_numbers(column: bytes) -> tuple[int, ...]:
 
 
 def pack_strings(strings: Sequence[bytes]) -> tuple[bytes, bytes]:
-    """Return byte strings, each shorter than 4 GiB, as a column of lengths and a blob."""
+    """Return the packed lengths and the concatenation of `strings`.
+
+    Each length is a 4-byte little-endian integer, so each string must be shorter than 4 GiB.
+    """
     blob = b"".join(strings)  # A single string is not copied.
     if len(strings) == 1:
         return _ONE_LENGTH(len(blob)), blob
@@ -74,10 +80,11 @@ def pack_strings(strings: Sequence[bytes]) -> tuple[bytes, bytes]:
 
 
 def unpack_strings(lengths: bytes, blob: bytes) -> tuple[bytes, ...]:
-    """Return the byte strings of a column of lengths and a blob.
+    """Split `blob` into byte strings with the packed `lengths`; the inverse of `pack_strings`.
 
     Raises:
-        ValueError: `lengths` is not such a column, or does not match `blob`.
+        ValueError: An argument is not `bytes`, `lengths` is not a sequence of 4-byte integers, or
+            the lengths do not add up to the size of `blob`.
     """
     if type(lengths) is not bytes or type(blob) is not bytes or len(lengths) % 4:
         raise ValueError("a packed list of byte strings has a wrong type or invalid lengths")
@@ -107,10 +114,10 @@ def pack_entries(entries: Entries, *, portable: bool = False) -> Columns:
 
 
 def _pack_marks(marks: Sequence[Mark], *, portable: bool) -> tuple[bytes, bytes, bytes, bytes]:
-    """Encode the internal entries as four columns.
+    """Encode `marks`, the list of empty entries and configuration entries, as four byte strings.
 
-    The first column holds the indexes of the empty entries. The other three hold the indexes, the
-    encoded lengths and the concatenated encodings of the configurations.
+    The first byte string holds the indexes of the empty entries. The other three hold the indexes,
+    the encoded lengths and the concatenated encodings of the configurations.
     """
     empty = [index for index, configuration in marks if configuration is None]
     others = [
@@ -124,15 +131,15 @@ def _pack_marks(marks: Sequence[Mark], *, portable: bool) -> tuple[bytes, bytes,
 
 
 def pack_supplement(entries: Entries, snapshot: Configuration | None) -> tuple[bytes, ...]:
-    """Return the supplement: extra array elements with the data that portable encodings omit.
+    """Return extra array elements (the supplement) with cluster IDs and removed server IDs.
 
-    A portable encoding of a configuration omits the cluster ID and the removed server IDs. The
+    `Configuration.encode(portable=True)` omits the cluster ID and the removed server IDs. The
     result is empty if no configuration has a cluster ID or removed server IDs. Otherwise the
     supplement contains the full encoding of each configuration in `entries`, followed by the full
     encoding of `snapshot`.
 
-    The supplement comes last in a message or a record, so a reader that does not support the
-    supplement ignores it.
+    The supplement comes last in a message or a write-ahead log record, so a reader that does not
+    support the supplement ignores it.
     """
     configurations = _configurations(entries, snapshot)
     if not any(each.cluster_id or each.removed for each in configurations):
@@ -175,11 +182,11 @@ def unpack_entries(columns: Sequence[Any]) -> Entries:
     """Decode entries from their columns.
 
     Args:
-        columns: `ENTRIES_COLUMNS` elements of any type and content.
+        columns: The untrusted array elements, which should be the result of `pack_entries`.
 
     Raises:
         ValueError: `columns` has a wrong type, an index or term out of range, decreasing terms, or
-            a misplaced mark.
+            an invalid empty entry or configuration entry.
     """
     if len(columns) != ENTRIES_COLUMNS:
         raise ValueError(
@@ -208,7 +215,11 @@ def unpack_entries(columns: Sequence[Any]) -> Entries:
 
 
 def _check_runs(runs: Sequence[TermRun], first: int, count: int) -> None:
-    """Raise ValueError unless the runs cover the entries and have increasing terms."""
+    """Raise `ValueError` unless `runs` are valid for `count` entries that begin at `first`.
+
+    Each run is a pair (first index, term). The first run must begin at `first`, the last run must
+    begin within the entries, and both indexes and terms must increase.
+    """
     if not runs or runs[0][0] != first or runs[-1][0] >= first + count:
         raise ValueError("the terms of the packed entries do not match their index range")
     if not 0 < runs[0][1] <= runs[-1][1] <= TERM_MAX:
@@ -221,7 +232,7 @@ def _check_runs(runs: Sequence[TermRun], first: int, count: int) -> None:
 
 
 def _unpack_marks(empty: bytes, configured: bytes, lengths: bytes, blob: bytes) -> tuple[Mark, ...]:
-    """Return the marks of empty entries and of configurations, sorted by index."""
+    """Decode the empty and configuration entries as (index, configuration or None), by index."""
     indexes = unpack_numbers(configured)
     encoded = unpack_strings(lengths, blob)
     if len(indexes) != len(encoded):
@@ -234,7 +245,7 @@ def _unpack_marks(empty: bytes, configured: bytes, lengths: bytes, blob: bytes) 
 
 
 def _check_marks(marks: Sequence[Mark], first: int, payloads: Sequence[bytes]) -> None:
-    """Raise `ValueError` if the list of internal entries is invalid.
+    """Raise `ValueError` if `marks`, the list of empty and configuration entries, is invalid.
 
     Every index in `marks` must be unique and within the entries, and an entry that is marked as
     empty must have no payload.

@@ -1,12 +1,12 @@
 """Deciding when a learner has caught up and can be promoted to a voter.
 
 Promoting a server before it has replicated the log reduces availability: if the server is needed
-for a quorum, no entry can be committed until the server has caught up. The server's lag at one
-moment is a poor measure because the log keeps growing, so progress is measured in rounds. A round
-ends when the learner has all entries that the leader had at the start of the round. Rounds get
-shorter if the learner replicates entries faster than the leader appends them. Once a round is
-shorter than the election timeout, promoting the learner delays commits no longer than a leader
-failure would.
+for a quorum, no entry can be committed until the server has caught up. The number of entries that
+the server lacks at one moment is a poor measure of readiness, because the log keeps growing, so
+progress is measured in rounds. A round ends when the learner has all entries that the leader had at
+the start of the round. Rounds get shorter if the learner replicates entries faster than the leader
+appends them. Once a round is shorter than the election timeout, promoting the learner delays
+commits no longer than a leader failure would.
 
 `CatchUp` tracks one learner. Pass the leader's `Status` to `observe` regularly, for example after
 each `AppendEntriesResponse` or on a timer.
@@ -38,7 +38,11 @@ class Readiness(Enum):
 
 
 class CatchUp:
-    """Tracks the rounds in which one learner catches up with the leader.
+    """Decides when one learner has caught up with the leader and can be promoted.
+
+    Progress is measured in rounds. A round ends when the learner has all entries that the leader
+    had at the start of the round. The learner is ready if a round is shorter than the election
+    timeout.
 
     Args:
         learner: The learner's ID.
@@ -46,7 +50,7 @@ class CatchUp:
         rounds_max: Number of rounds after which the learner is considered too slow.
 
     Attributes:
-        rounds: Number of completed rounds.
+        rounds: Number of rounds under the current leader that took at least `election_timeout`.
 
     Raises:
         ValueError: `election_timeout` or `rounds_max` is not above 0.
@@ -88,14 +92,16 @@ class CatchUp:
     def observe(self, status: Status, now: float) -> Readiness:
         """Check the learner's progress, and return whether the learner is ready for promotion.
 
-        Only this method detects the end of a round, so infrequent calls make rounds appear longer.
+        Call this method frequently. The learner's catch-up time is measured only at these calls, so
+        infrequent calls make the learner appear slower than it is.
 
         Args:
             status: The leader's status.
             now: The time of `status`, in seconds on the leader's clock; it must not decrease.
 
         Returns:
-            Whether to promote the learner now. `TOO_SLOW` persists until the leader changes.
+            `Readiness.READY` if the learner should be promoted now, and otherwise the reason why
+            not. After `TOO_SLOW`, the result is never `READY` until the leader or the term changes.
         """
         peer = next((peer for peer in status.peers if peer.id == self._learner), None)
         if peer is None:
@@ -114,6 +120,6 @@ class CatchUp:
         return Readiness.TOO_SLOW if self.rounds == self._rounds_max else Readiness.CATCHING_UP
 
     def _begin(self, status: Status, now: float) -> None:
-        """Begin a round, which ends when the learner reaches the leader's current last index."""
+        """Begin a catch-up round, which ends when the learner reaches `status.last_index`."""
         self._target = status.last_index
         self._began = now

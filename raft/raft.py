@@ -45,8 +45,8 @@ class Raft:
     queues outputs; `poll` returns the outputs one at a time. Keyword options follow the time.
 
     The driver handles each output at its own pace:
-    - `SendMessage`: send the message at any time, or drop it. The message depends on no pending
-      write.
+    - `SendMessage`: send the message at any time, or drop it. Any write that the message depends on
+      is already durable.
     - `Persist`: write the state, in order, then call `persisted(seq)`. Several writes may share one
       sync (group commit). Outputs that depend on the write are withheld until then.
     - events: apply `EntriesCommitted` and `SnapshotInstalled` in order; the others are
@@ -64,7 +64,7 @@ class Raft:
         rng: The only source of randomness: `Random()` in production, a seeded generator in tests.
             One number from `rng` is combined with `id` to seed a private generator, so servers with
             equal seeds do not campaign simultaneously.
-        now: The current time.
+        now: The current time in seconds, on a monotonic clock.
         stored: The state that was read from disk.
 
     Raises:
@@ -165,7 +165,7 @@ class Raft:
 
     @property
     def last_index(self) -> int:
-        """Index of the last entry."""
+        """Index of the last log entry, which may not be committed or durable yet."""
         return self._core.log.last_index
 
     @property
@@ -193,7 +193,7 @@ class Raft:
         return self._core.log.term_at(index)
 
     def entries(self, first: int, last: int) -> Entries:
-        """Return the entries from `first` to `last` that are in memory."""
+        """Return those entries at indexes `first` to `last` inclusive that are in memory."""
         log = self._core.log
         return log.entries(max(first, log.first_index), min(last, log.last_index))
 
@@ -272,12 +272,12 @@ class Raft:
     # --- inputs from network and disk --------------------------------------------------------
 
     def receive(self, message: Message, now: float) -> None:
-        """Handle a message from a peer. No correctly typed field value causes an exception.
+        """Handle a message from a peer. No field value of the correct type causes an exception.
 
         The fields must have their declared types, which are not checked here: `raft.codec` checks
         them when it decodes, and a custom codec must do so as well.
 
-        Outputs: the effects of the message, or `MessageRejected` if it is dropped.
+        Outputs: any responses, writes and events, or `MessageRejected` if the message is dropped.
 
         Raises:
             TypeError: `message` is not a message.
@@ -285,7 +285,7 @@ class Raft:
         self._server.receive(message, now)
 
     def persisted(self, seq: int, now: float) -> None:
-        """Report that everything up to `Persist(seq)` is durable.
+        """Report that every `Persist` up to and including number `seq` is durable.
 
         Outputs: the messages and events that waited for the write. Repeating a `seq` has no effect.
 
@@ -319,7 +319,7 @@ class Raft:
     def snapshot_chunk_read(
         self, request: SnapshotChunkRequested, chunk: bytes, now: float
     ) -> None:
-        """Supply the chunk for `request`. The chunk is dropped if the follower no longer needs it.
+        """Supply the snapshot chunk for `request`; a chunk that is no longer needed is dropped.
 
         Outputs: `SendMessage` with the chunk.
 
@@ -354,7 +354,7 @@ class Raft:
 
         Raises:
             NotLeader: This server is not the leader; retry at the exception's `leader`.
-            ProposalDropped: The command did not enter the log, for the reason given.
+            ProposalDropped: The command was not appended to the log; `reason` gives the cause.
         """
         core, leader = self._core, self._server.leader
         size = check_payload(payload, core.config.payload_size_max)
@@ -451,7 +451,7 @@ class Raft:
         self.snapshot_restored(index, now)
 
     def discard_snapshot(self, file: SnapshotFile, now: float) -> None:
-        """Request that the storage delete a snapshot file that `compact` has not accepted.
+        """Request deletion of a snapshot file that `compact` rejected or was never given.
 
         Raises:
             ValueError: The server does not stream snapshots, or `file` is still in use.
@@ -466,8 +466,8 @@ class Raft:
     def snapshot_restored(self, index: int, now: float) -> None:
         """Report that the application has restored the streamed snapshot that ends at `index`.
 
-        The server keeps the file of every `SnapshotInstalled` until this call or the next
-        `compact`, even after a later snapshot has arrived.
+        The server keeps the file of every `SnapshotInstalled` until this method or `compact` is
+        called, even if a later snapshot has arrived in the meantime.
         """
         check_type(index, int, "index")
         self._core.clock(now)
@@ -544,11 +544,11 @@ class Raft:
     def transfer(self, to: str, now: float) -> None:
         """Transfer leadership to the server `to`; a follower forwards the request to its leader.
 
-        Outputs: `TransferFinished` on the leader, by `Config.transfer_timeout` at the latest. Until
-        then, the leader accepts no proposals.
+        Outputs: `TransferFinished` on the leader, within `Config.transfer_timeout` seconds. The
+        leader accepts no proposals during the transfer.
 
         Raises:
-            TransferRefused: This server is the leader, and `to` is this server or is not electable.
+            TransferRefused: On the leader: `to` is the leader itself, a witness, or not a voter.
             NotLeader: This server is not the leader and does not know the leader.
         """
         core = self._core
@@ -566,7 +566,7 @@ class Raft:
         """Start an election without waiting for the election timeout.
 
         Raises:
-            CampaignRefused: This server may not campaign, for the reason given.
+            CampaignRefused: This server may not start an election; the message gives the reason.
         """
         reason = self._server.elections.may_campaign(max(self._core.now, check_time(now)))
         if reason:
@@ -590,7 +590,7 @@ class Raft:
         self._server.leader.resign(Cause.STEPPED_DOWN)
 
     def forget_leader(self, now: float) -> None:
-        """Assume that the leader has failed, so that a new one can be elected immediately.
+        """Make a follower forget its leader, so that a new leader can be elected immediately.
 
         Raises:
             CampaignRefused: `Config.lease_reads` is enabled, so the leader may hold a lease.
@@ -610,10 +610,12 @@ class Raft:
         lacks are lost; entries that only this server has are committed. Call the method on one
         server only: the server with the most up-to-date log. The other servers must never restart
         with their old data. The cluster keeps its ID, the remaining members keep their addresses
-        and metadata, and all other members are recorded as removed.
+        and metadata, and the former members that are not in `configuration` are recorded as
+        removed.
 
         Raises:
-            ValueError: This server is not electable in `configuration`, or the cluster ID differs.
+            ValueError: This server cannot be the leader in `configuration`, or the configuration
+                has a different cluster ID.
             CampaignRefused: The term has reached its maximum.
         """
         core = self._core
@@ -680,8 +682,8 @@ class Raft:
         wakes.
 
         Returns:
-            Whether the group is quiescent. Only a leader can quiesce the group, and only if nothing
-            is pending, a quorum is reachable, and each member is up to date or reported
+            Whether this server is now quiescent. Only a leader can quiesce the group, and only if
+            nothing is pending, a quorum is reachable, and each member is up to date or reported
             `unreachable`.
         """
         self._core.clock(now)
@@ -691,6 +693,6 @@ class Raft:
         return leader.quiesce()
 
     def wake(self, now: float) -> None:
-        """Wake a quiescent group."""
+        """Resume the heartbeats and timers that `quiesce` stopped; do nothing if not quiescent."""
         self._core.clock(now)
         self._server.wake_if_quiescent()

@@ -23,7 +23,7 @@ ID_BYTES_MAX = 255
 """Maximum size of a server ID in bytes, encoded as UTF-8."""
 
 MEMBERS_MAX = 1024
-"""Maximum length of each ID list of a `Configuration`, and of the single changes in a `Change`."""
+"""Maximum number of IDs in each list of a `Configuration`, and of items in a `Change`."""
 
 CONTEXT_BYTES_MAX = 65536
 """Maximum size of `Change.context`, in bytes."""
@@ -46,14 +46,14 @@ def check_id(server: str) -> str:
 
 @attrs.frozen
 class _OfOneServer:
-    """The base class of single changes that concern one server, which `id` identifies."""
+    """The base class of the membership changes that affect one server, whose ID is `id`."""
 
     id: str = field(converter=check_id)
 
 
 @attrs.frozen
 class _WithDetails(_OfOneServer):
-    """A single change that can also set the server's address and metadata.
+    """The base class of the changes to one server that can set its address and metadata.
 
     Attributes:
         address: The new address; None keeps the current address, and "" deletes it.
@@ -82,29 +82,29 @@ class AddLearner(_WithDetails):
 
 @attrs.frozen
 class AddWitness(_WithDetails):
-    """Add a witness: a voter that stores no payloads and can never be the leader.
+    """Add a witness: a voter that stores no commands and can never be the leader.
 
-    A witness cannot become a full voter or a learner, even after its removal, because its log lacks
-    the commands. A server that replaces a witness needs an empty disk and a new ID.
+    A witness cannot become an ordinary voter or a learner, even after its removal, because its log
+    lacks the commands. A server that replaces a witness needs an empty disk and a new ID.
     """
 
 
 @attrs.frozen
 class RemoveMember(_OfOneServer):
-    """Remove a voter or a learner; removing a server that is not a member does nothing.
+    """Remove a voter, witness or learner; removing a server that is not a member does nothing.
 
-    The ID cannot be added again, unless `Config.reuse_ids` is set.
+    The removed server's ID cannot be added again, unless `Config.reuse_ids` is set.
     """
 
 
 @attrs.frozen
 class PromoteLearner(_OfOneServer):
-    """Like `AddVoter`, but rejected unless the server is a learner."""
+    """Promote a learner to a voter. The change is rejected if the server is not a learner."""
 
 
 @attrs.frozen
 class DemoteVoter(_OfOneServer):
-    """Like `AddLearner`, but rejected unless the server is a voter."""
+    """Demote a voter to a learner. The change is rejected if the server is not a voter."""
 
 
 @attrs.frozen
@@ -130,7 +130,7 @@ class Transition(Enum):
     """Whether a change goes through a joint configuration, and how that configuration ends."""
 
     AUTO = "auto"
-    """Like `IMPLICIT` if `Change.changes` has several items; otherwise make a simple change."""
+    """Like `IMPLICIT` if `Change.changes` has several items; else use no joint configuration."""
     IMPLICIT = "implicit"
     """Use a joint configuration, which the leader leaves automatically as soon as possible."""
     EXPLICIT = "explicit"
@@ -138,7 +138,7 @@ class Transition(Enum):
 
 
 def _check_changes(changes: Iterable[SingleChange]) -> tuple[SingleChange, ...]:
-    """Validate the number and types of single changes, and return them as a tuple."""
+    """Check the number and types of `changes` (such as `AddVoter`); return them as a tuple."""
     checked = tuple(changes)
     if len(checked) > MEMBERS_MAX:
         raise ValueError(
@@ -159,13 +159,14 @@ class Change:
     """A membership change, which is proposed as one log entry.
 
     Attributes:
-        changes: The single changes that affect membership or votes, in order. If `changes` and
-            `updates` are empty and `transition` is `Transition.AUTO`, the `Change` ends the current
-            joint configuration.
-        updates: The `UpdateMember` and `SetClusterId` changes, which are applied last. If the
-            constructor finds such changes in `changes`, it moves them to `updates`.
+        changes: The changes that add, remove, promote or demote a server, such as `AddVoter`, in
+            the order in which they are applied. If `changes` and `updates` are empty and
+            `transition` is `Transition.AUTO`, the `Change` ends the current joint configuration.
+        updates: The `UpdateMember` and `SetClusterId` changes, which are applied after `changes`.
+            The constructor moves any `UpdateMember` or `SetClusterId` from `changes` to `updates`.
         transition: Whether to go through a joint configuration.
-        context: Application-defined bytes, at most `CONTEXT_BYTES_MAX`. Snapshots do not store the
+        context: Application-defined data of at most `CONTEXT_BYTES_MAX` bytes, which
+            `ConfigurationChanged` reports when the change takes effect. Snapshots do not store the
             context.
 
     >>> Change([AddVoter("n4"), RemoveMember("n1")]).enters_joint
@@ -216,7 +217,7 @@ class Change:
 
 
 class ChangeRefusal(Enum):
-    """Why a membership change was rejected. Each member's value is the error message."""
+    """Why a membership change was rejected. Each enum value is the error message."""
 
     ALREADY_JOINT = "config is already joint"
     NO_VOTERS = "can't make a zero-voter config joint"
@@ -234,7 +235,7 @@ class ChangeRefusal(Enum):
 
 
 class ChangeRefused(RaftError):
-    """A change that the configuration does not allow; nothing has changed.
+    """The current configuration does not allow a membership change, so the change was rejected.
 
     Attributes:
         refusal: The rule that the change breaks.

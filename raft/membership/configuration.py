@@ -1,17 +1,17 @@
 """The cluster configuration, and the rules for changing it safely.
 
-`Configuration` is immutable. There are three transitions: a simple change of at most one voter,
-entering a joint configuration, and leaving a joint configuration. `raft.server` decides when a
-change may be proposed.
+`Configuration` is immutable. A configuration can change in three ways: a simple change (adding or
+removing at most one voter), entering a joint configuration, and leaving a joint configuration.
+`raft.server` decides when a change may be proposed.
 
 A joint configuration has two sets of voters, and every decision needs a majority of each set. A
 voter that is demoted stays a voter of the old set until the joint configuration is left. During the
 joint configuration, that voter is listed in `learners_next`. Afterwards, the server is a learner.
 
 Witnesses are an extension of the dissertation: they vote and acknowledge entries without storing
-payloads. No quorum may consist only of witnesses, so every committed payload is stored on at least
-one full voter. A witness lacks the payloads, so it can be added and removed, but cannot become a
-full voter or a learner.
+the entries' commands (payloads). No quorum may consist only of witnesses, so every committed
+payload is stored on at least one voter that is not a witness. A witness can be added and removed.
+Because a witness lacks the payloads, it cannot become an ordinary voter or a learner.
 
 Source: Raft dissertation chapter 4; etcd-io/raft confchange/confchange.go.
 """
@@ -55,7 +55,9 @@ from raft.membership.details import (
 from raft.membership.quorum import majority
 
 ENCODING_VERSION = 2
-"""The latest version of the encoding. Version 2 adds the fields in `_DETAILS`.
+"""The latest version of the encoding of a `Configuration`.
+
+Version 2 adds the addresses, the metadata, the cluster ID and the removed server IDs.
 
 Every change of the encoding needs a new version, because a server that overlooked a part of a
 configuration could count different quorums than the other servers."""
@@ -118,13 +120,15 @@ def _only(values: Mapping[str, Any], servers: Collection[str]) -> dict[str, Any]
 
 
 def _witnesses_decide(witnesses: Iterable[str], *halves: Collection[str]) -> bool:
-    """Return whether the witnesses alone would be a majority of either voter set."""
+    """Return whether `witnesses` alone are a majority of any of the voter sets in `halves`."""
     return any(half and len({*witnesses} & {*half}) >= majority(len(half)) for half in halves)
 
 
 @attrs.frozen
 class Configuration:
-    """The members of a cluster; immutable. A server that has not yet joined has no voters.
+    """The members of a cluster; immutable.
+
+    A server that has not yet joined a cluster has an empty configuration.
 
     Attributes:
         voters: The voting members; in a joint configuration, the voters of the new configuration.
@@ -133,17 +137,19 @@ class Configuration:
             `voters_outgoing`.
         learners_next: Outgoing voters that become learners as soon as the joint configuration
             is left.
-        witnesses: The servers in `voters` or `voters_outgoing` that store no payloads.
+        witnesses: The servers in `voters` or `voters_outgoing` that vote but store no commands, and
+            cannot be the leader.
         auto_leave: Whether the leader leaves the joint configuration automatically.
-        addresses: The address of each member that has one, in any format that the driver chooses.
-        metadata: Application-defined bytes for each member that has any.
+        addresses: The members' addresses by server ID, in any format that the calling code chooses.
+            Members without an address are omitted.
+        metadata: Application-defined bytes by server ID. Members without metadata are omitted.
         cluster_id: The cluster's ID, or "" if it has none. `Raft.bootstrap` generates an ID if this
             attribute is empty.
         removed: The IDs of the last 1,024 removed servers, oldest first. The leader maintains this
             list.
 
-    Member IDs are sorted, so that equal configurations are equal values. Comparison ignores
-    `cluster_id` and `removed`.
+    The lists of members are sorted, so the order in which IDs are passed does not affect equality.
+    Comparison ignores `cluster_id` and `removed`.
 
     Raises:
         ValueError: An ID is invalid or listed twice, or the attributes contradict each other.
@@ -253,7 +259,8 @@ class Configuration:
         """Return the configuration that a leader proposes for `change`.
 
         The result equals `apply(change)`, but the members that the change removes are added to
-        `removed`. With `reuse_ids`, `removed` is cleared instead.
+        `removed`. If `reuse_ids` is true, `removed` is cleared instead, so the change may add a
+        server that was removed earlier.
 
         Raises:
             ChangeRefused: The configuration does not allow the change.
@@ -263,7 +270,7 @@ class Configuration:
         return self.apply(change).retiring(self)
 
     def retiring(self, previous: Configuration) -> Configuration:
-        """Return a copy of this configuration with `removed` updated from `previous`.
+        """Return a copy in which `removed` includes the servers removed since `previous`.
 
         The new `removed` consists of `previous.removed` followed by `previous.members`, without the
         members of this configuration. Only the last `MEMBERS_MAX` IDs are kept.
@@ -309,7 +316,9 @@ class Configuration:
         return draft.finish(self, auto_leave=auto_leave)
 
     def leave_joint(self) -> Configuration:
-        """Return the configuration without its outgoing voters; `learners_next` become learners.
+        """Return the configuration that follows this joint configuration.
+
+        `voters_outgoing` is cleared, and the servers in `learners_next` become learners.
 
         Raises:
             ChangeRefused: The configuration is not joint.
@@ -333,9 +342,9 @@ class Configuration:
         """Encode the configuration as bytes, using the oldest format version that can hold it.
 
         Args:
-            portable: Whether to omit `cluster_id` and `removed`. If the configuration also has no
-                addresses or metadata, a server that supports only format version 1 can then decode
-                the result.
+            portable: Whether to omit `cluster_id` and `removed`. If they are omitted and the
+                configuration has no addresses or metadata, the result has format version 1, which
+                older servers can decode.
         """
         votes = (
             self.voters,
@@ -398,7 +407,7 @@ def _unpack_elements(data: bytes) -> Sequence[Any]:
 
 
 class _Draft:
-    """A configuration under construction: sets of servers, to which single changes are applied."""
+    """A mutable copy of a configuration, to which changes such as `AddVoter` are applied."""
 
     __slots__ = (
         "addresses",
@@ -456,10 +465,11 @@ class _Draft:
                 assert_never(change)
 
     def finish(self, before: Configuration, *, auto_leave: bool = False) -> Configuration:
-        """Return the draft as a `Configuration`.
+        """Return the draft as a `Configuration`; `before` is the configuration before the changes.
 
         Raises:
-            ChangeRefused: The result violates a witness rule, or reuses a removed ID.
+            ChangeRefused: A member would become or cease to be a witness, the witnesses alone would
+                be a quorum, or a member has the ID of a removed server.
         """
         voters = self.voters | self.voters_outgoing
         self.witnesses &= voters
@@ -503,7 +513,7 @@ class _Draft:
         self.cluster_id = cluster_id
 
     def _add_voter(self, server: str) -> None:
-        """Make a server a voter; in a joint configuration, a voter of the new set."""
+        """Add a server to `voters`, which in a joint configuration are the new voters."""
         self._refuse_witness(server)
         self.learners.discard(server)
         self.learners_next.discard(server)
@@ -542,6 +552,6 @@ class _Draft:
             self.witnesses.discard(server)
 
     def _refuse_witness(self, server: str) -> None:
-        """Raise `ChangeRefused` if `server` is a witness, whose member type cannot change."""
+        """Raise `ChangeRefused` if `server` is a witness, because a witness must stay a witness."""
         if server in self.witnesses:
             raise ChangeRefused(ChangeRefusal.WITNESS_FIXED)

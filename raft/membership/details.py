@@ -34,12 +34,12 @@ def check_cluster_id(cluster_id: str) -> str:
 
 
 def check_address(address: str) -> str:
-    """Validate and return an address. The driver defines its format."""
+    """Check the type and size of a server's address, and return it. Any format is accepted."""
     return _check_text(address, "an address", ADDRESS_BYTES_MAX)
 
 
 def check_metadata(metadata: bytes) -> bytes:
-    """Validate and return metadata. The application defines its format."""
+    """Check the type and size of a server's metadata, and return it. Any format is accepted."""
     if not isinstance(metadata, bytes):
         raise TypeError(f"metadata must be bytes, not {type(metadata).__name__}")
     if len(metadata) > METADATA_BYTES_MAX:

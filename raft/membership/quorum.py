@@ -18,7 +18,8 @@ from typing import TypeVar
 INFINITY = 2**64 - 1
 """The result of `quorum_reached` for an empty voter set.
 
-The value exceeds every index, so the other voter set alone determines the result.
+The value exceeds every log index. If a configuration has no outgoing voters, its new voters
+therefore determine the result alone.
 """
 
 Value = TypeVar("Value", int, float)
@@ -45,7 +46,7 @@ def majority(size: int) -> int:
 
 
 def quorum_reached(values: Sequence[Value], outgoing: Sequence[Value] = ()) -> Value:
-    """Return the largest value that a quorum has reached.
+    """Return the largest value that a quorum of the voters has reached or exceeded.
 
     For example, if `values` holds the last durable index of each voter, the result is the index
     that may be committed.
@@ -97,7 +98,7 @@ def vote_result(
 
 
 def _majority_vote(votes: Mapping[str, bool], voters: Iterable[str]) -> VoteResult:
-    """Return the election's result in one voter set."""
+    """Return whether the election is won, lost or pending among `voters`; won if there are none."""
     answers = list(map(votes.get, voters))
     if not answers:
         return _WON
