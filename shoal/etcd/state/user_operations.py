@@ -54,10 +54,6 @@ def _status(users: Users, message: Any) -> Any:  # noqa: ARG001
     return pb.AuthStatusResponse(enabled=users.is_enabled, authRevision=users.revision)
 
 
-def _user(users: Users, message: Any) -> Any:
-    return pb.AuthUserGetResponse(roles=sorted(users.user(message.name).roles))
-
-
 def _role(users: Users, message: Any) -> Any:
     found = [
         pb.Permission(permType=each.kind, key=each.key, range_end=each.range_end)
