@@ -14,7 +14,6 @@ from contextlib import suppress
 from pathlib import Path
 from weakref import WeakKeyDictionary, WeakSet
 
-directory, own_name = Path(sys.argv.pop(1)), sys.argv.pop(1)
 native = socket.socket.__base__
 
 #: The server at the other end of each connection that this server has opened. The server that opens
@@ -80,7 +79,10 @@ def receiving(method):
     return receive
 
 
-for function in (bind, connect, sendto, send, sendmsg):
-    setattr(socket.socket, function.__name__, function)
-socket.socket.recv, socket.socket.recv_into = receiving(native.recv), receiving(native.recv_into)
-runpy.run_module("shoal", run_name="__main__")
+if __name__ == "__main__":
+    directory, own_name = Path(sys.argv.pop(1)), sys.argv.pop(1)
+    for function in (bind, connect, sendto, send, sendmsg):
+        setattr(socket.socket, function.__name__, function)
+    socket.socket.recv = receiving(native.recv)
+    socket.socket.recv_into = receiving(native.recv_into)
+    runpy.run_module("shoal", run_name="__main__")
