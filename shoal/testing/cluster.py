@@ -127,7 +127,9 @@ class Cluster(Checks):
             ValueError: `virtual_minutes` is negative or not finite.
         """
         if not isfinite(virtual_minutes) or virtual_minutes < 0:
-            raise ValueError(f"virtual_minutes must be a positive number, not {virtual_minutes}")
+            raise ValueError(
+                f"virtual_minutes must be finite and at least 0, not {virtual_minutes}"
+            )
         world, supervisor, began = self._world, self._supervisor, self.now
         if self._modules is None:
             self._test = current().process
