@@ -1,9 +1,9 @@
 """Snapshots as files that are written, stored, sent and restored in chunks.
 
-This module manages the snapshot files of a directory. The log, which may be any storage, keeps only
-a reference to the current file. A file is durable before the log refers to it, and is deleted only
-after the log refers to a later snapshot. A crash can therefore leave unreferenced files, but never
-a reference to a missing file.
+This module manages the snapshot files of a directory. The Raft log, which any `LogStorage` may
+store, keeps only a reference to the current snapshot's file. A file is durable before the log
+refers to it, and is deleted only after the log refers to a later snapshot. A crash can therefore
+leave unreferenced files, but never a reference to a missing file.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from raft.stored import Snapshot, SnapshotData, SnapshotFile, Stored
 from raft.wal.errors import WalDamaged, WalFailed
 from raft.wal.files import Files
 
-#: Maximum size of the chunks that `SnapshotFiles.read` yields.
+#: Maximum size in bytes of the chunks that `SnapshotFiles.read` yields.
 READ_BYTES: Final = 1 << 20
 #: `SnapshotFiles.write` syncs after this many bytes, so that no single sync takes long.
 SYNC_BYTES: Final = 16 << 20
@@ -62,9 +62,10 @@ class SnapshotFiles:
     # --- for the application and the driver
 
     def write(self, chunks: Iterable[SnapshotData]) -> SnapshotFile:
-        """Write a snapshot durably, and return the `data` argument for `Raft.compact`.
+        """Write `chunks` durably to a new file; return the `data` argument for `Raft.compact`.
 
-        If `chunks` raises, the partial file is deleted and the exception propagates.
+        If iterating over `chunks` raises an exception, the partial file is deleted and the
+        exception propagates.
         """
         disk, name = self._disk, f"{_LOCAL}{next(self._numbers):012}"
         path, size, synced, checksum = self._name(name), 0, 0, 0
@@ -132,7 +133,9 @@ class SnapshotFiles:
     # --- for a storage
 
     def verify(self, stored: Stored) -> str:
-        """Return the name of the file that `stored` refers to, or "" if there is none.
+        """Check that the snapshot file of `stored` exists at its full size, and return its name.
+
+        The result is "" if `stored` refers to no snapshot file.
 
         Raises:
             WalDamaged: The file is missing or truncated.
@@ -151,7 +154,10 @@ class SnapshotFiles:
                 self._disk.delete(name)
 
     def store_chunks(self, persists: Iterable[Persist]) -> None:
-        """Make the chunks of `persists` durable; call this before writing them to the log."""
+        """Append the snapshot chunks in `persists` to their files, and sync the files.
+
+        Call this method before writing `persists` to the log.
+        """
         disk, is_created = self._disk, False
         written: dict[str, None] = {}
         for persist in persists:
@@ -166,7 +172,10 @@ class SnapshotFiles:
             disk.sync_directory()
 
     def delete_obsolete(self, persists: Iterable[Persist]) -> None:
-        """Delete the obsolete files of `persists`; call this after writing them to the log."""
+        """Delete the snapshot files that `persists` list in `obsolete_files`.
+
+        Call this method after writing `persists` to the log.
+        """
         for persist in persists:
             for name in persist.obsolete_files:
                 self._disk.delete(self._name(name))
@@ -177,7 +186,7 @@ def _reject_chunk(chunk: object) -> None:
 
 
 class LogStorage(Protocol):
-    """A storage of one log, such as `WalStorage`."""
+    """Durable storage for one Raft log, such as `WalStorage`."""
 
     def load(self) -> Stored:
         """Return the state that the storage contained when it was opened."""
@@ -187,7 +196,7 @@ class LogStorage(Protocol):
 
 
 class StreamingStorage:
-    """Adds streamed snapshots to any storage.
+    """Wraps a log storage, and keeps snapshots in files that are written and read in chunks.
 
     To enable streamed snapshots, pass this object's `stored` attribute to the server.
 

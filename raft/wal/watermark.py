@@ -1,10 +1,10 @@
 """The watermark: a record, outside the segments, of how far the log is durable.
 
 A segment that was truncated, deleted or replaced by an older copy looks exactly like a segment
-whose last write was torn by a crash. Only a second file can distinguish the two cases. After each
-sync of the log, the driver appends a watermark to the second file, without syncing that file. A
-watermark covers only records that were durable, so a lost or outdated watermark never makes an
-intact log appear damaged.
+whose last write was torn by a crash. Only information in a separate file, the watermark file, can
+distinguish the two cases. After each sync of the log, the driver appends a watermark to the
+watermark file, without syncing the watermark file. A watermark covers only records that were
+durable, so a lost or outdated watermark never makes an intact log appear damaged.
 """
 
 from __future__ import annotations
@@ -27,8 +27,9 @@ class Watermark:
 
     Attributes:
         log_id: The random ID of the log.
-        segment: The segment that contains record `number`.
-        number: All records up to this number were durable.
+        segment: The number of the segment that contains record `number`.
+        number: The record number up to which all records were durable when the watermark was
+            written.
         voters: Number of voters in the last configuration that was written, or 0 if no
             configuration was written.
     """

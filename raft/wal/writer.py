@@ -1,7 +1,8 @@
 """Encodes the write-ahead log for the driver to append, and reports segments to delete.
 
-This module sequences records and segments, but does no I/O: the driver manages files, syncs and
-names by the rules in `raft.wal`. `raft.wal.recovery` reads the log back.
+This module numbers the records and divides them into segments, but does no I/O. The driver names,
+writes and syncs the files according to the rules in `raft.wal`. `raft.wal.recovery` reads the log
+back.
 """
 
 from __future__ import annotations
@@ -29,25 +30,25 @@ from raft.wal.recovered import Recovered
 from raft.wal.watermark import encode_watermark
 
 SEGMENT_BYTES: Final = 64 * 2**20
-"""Default size at which a segment is full, as in etcd."""
+"""Default size in bytes at which a segment is full, as in etcd."""
 
 _PERSIST: Final = RecordKind.PERSIST
 
 
 class WalWriter:
-    """Turns `Persist`s into bytes to append.
+    """Encodes `Persist`s as records, which the driver appends to the log's segment files.
 
     Args:
         recovered: The result of `Recovery.finish`. This argument is required even for a new log.
         log_id: 16 random bytes for a new log; an existing log keeps its ID.
-        segment_bytes: Size at which `is_full` becomes true.
+        segment_bytes: Size of a segment, in bytes, at which `is_full` becomes true.
 
     Raises:
         ValueError: `log_id` is missing for a new log, or is not 16 bytes.
 
     Attributes:
         segment: Number of the segment to append to; 0 before the first `begin_segment`.
-        last_number: Number of the last record.
+        last_number: Sequence number of the last record that was encoded or recovered.
         durable: The record number up to which all records are durable.
     """
 
@@ -104,16 +105,19 @@ class WalWriter:
         return encode_preamble(self._log_id, self.segment) + self._record(RecordKind.SEGMENT, body)
 
     def append(self, persist: Persist, *, marker: SnapshotMarker | None = None) -> bytes:
-        """Return the records of a `Persist`; `last_number` becomes the last record's number.
+        """Encode a `Persist` as records, and return the bytes to append to the current segment.
+
+        `last_number` becomes the number of the last of these records.
 
         Args:
             persist: The next `Persist` of the server, in order.
-            marker: The marker of the `Persist`'s snapshot, if the checksum is already known. If
-                None, this call computes the checksum of the snapshot's data.
+            marker: The metadata of `persist.snapshot`, if the caller has already computed the
+                checksum of the snapshot's data. If None, this call computes the checksum of the
+                snapshot's data.
 
         Raises:
-            ValueError: No segment was begun, the segment's header was not reported as durable (rule
-                1 of `raft.wal`), or an entry is too large.
+            ValueError: No segment was begun, `synced` was not called after `begin_segment` (rule 1
+                of `raft.wal`), or an entry is too large.
         """
         self._check_begun()
         if persist.snapshot is not None and marker is None:
@@ -139,7 +143,7 @@ class WalWriter:
         """Return a record without a body, which states how far the log is durable.
 
         Raises:
-            ValueError: No segment was begun, or the segment's header is not yet durable.
+            ValueError: No segment was begun, or `synced` was not called after `begin_segment`.
         """
         self._check_begun()
         return self._record(RecordKind.MARK, b"")
@@ -148,7 +152,7 @@ class WalWriter:
         """Return the bytes to append to the watermark file after `synced` (`raft.wal` rule 5).
 
         Raises:
-            ValueError: No segment was begun, or the segment's header is not yet durable.
+            ValueError: No segment was begun, or `synced` was not called after `begin_segment`.
         """
         self._check_begun()
         return encode_watermark(self._log_id, self.segment, self.durable, self._voters)
@@ -167,7 +171,7 @@ class WalWriter:
             self._durable_snapshot_index = self._snapshots_pending.pop(0)[1]
 
     def release(self, *, trailing: int = 1024) -> tuple[int, ...]:
-        """Return the segments that are no longer needed, oldest first, and stop tracking them.
+        """Return the segments that the driver may delete, oldest first, and stop tracking them.
 
         Args:
             trailing: Number of entries to keep for slow followers, although the last durable
@@ -175,8 +179,8 @@ class WalWriter:
 
         Returns:
             The numbers of the segments that contain no entry that must be kept. The current segment
-            is never returned, and no segment is returned until the current segment's header is
-            durable.
+            is never returned, and no segment is returned until the current segment's first record
+            is durable.
         """
         if len(self._segments) == 1 or not self.segment or self.durable < self._header_number:
             return ()
@@ -201,7 +205,7 @@ class WalWriter:
                 self._configuration_index, self._voters = index, len(configuration.voters)
 
     def _check_begun(self) -> None:
-        """Raise `ValueError` unless a segment was begun and its header is durable."""
+        """Raise `ValueError` unless a segment was begun and its first record is durable."""
         if not self.segment:
             raise ValueError("the log has no open segment: begin a segment first")
         if self.durable < self._header_number:
