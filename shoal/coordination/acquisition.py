@@ -21,21 +21,25 @@ from shoal.engine.latch import Latch
 
 LOGGER = logging.getLogger("shoal.node")
 
-#: Seconds that a cancelled caller waits for the release. The release continues in the background.
+#: Maximum seconds that a cancelled caller waits for the store to acknowledge the release of a lock.
+#: After this timeout, the release continues in the background.
 RELEASE_TIMEOUT: Final = 1.0
 
-#: Seconds that the first attempt may take even if the caller's timeout is shorter.
+#: Seconds that the first attempt to acquire a lock may take even if the caller's timeout is
+#: shorter.
 FIRST_ATTEMPT: Final = 1.0
 
-#: Delay in seconds before a holder starts to watch its key, so that a short hold needs no watch. If
-#: the key is deleted during the delay, the holder's ticket still blocks the next contender.
+#: Delay in seconds before a lock's holder starts to watch the locked key, so that a briefly held
+#: lock needs no watch. If the locked key is deleted during the delay, the holder's key in the wait
+#: queue (its ticket) still blocks the next contender.
 MONITOR_DELAY: Final = 0.1
 
 
 class Deadline:
-    """The timeout of a call that acquires a resource.
+    """The timeout of a call that acquires a lock, permit or job, or that waits at a barrier.
 
-    A short timeout is extended to `FIRST_ATTEMPT` seconds until the first attempt has finished.
+    The first attempt may take at least `FIRST_ATTEMPT` seconds, even if `timeout` is shorter.
+    `timeout` itself applies once the caller has to wait for another client; see `start_waiting`.
 
     If the timeout is 0, only the client's request timeout limits the first attempt.
 
@@ -61,15 +65,15 @@ class Deadline:
 
 
 class Resource:
-    """A lock, semaphore, election or queue, with the holds acquired through one lock object.
+    """The state of one lock, semaphore, election or queue object, including its acquisitions.
 
     Args:
         store: The store.
         kind: The kind of resource, such as "lock", for messages.
         name: The resource's name.
         make_claim: A function that takes a session from the session pool and returns a new `Claim`
-            that uses the session.
-        ttl: The TTL of the sessions.
+            (a contender in the resource's wait queue) that uses the session.
+        ttl: The TTL, in seconds, of the sessions that own the contenders' keys.
         timeout: Seconds that a `with` block waits to acquire the resource; None for no limit.
         is_exclusive: Whether the resource allows only one holder at a time. A holder that acquires
             an exclusive resource again would deadlock.
@@ -98,7 +102,11 @@ class Resource:
         self._last: Acquisition | None = None
 
     def request(self, owner: Hashable, *, is_block: bool) -> Acquisition:
-        """Return a new acquisition for a task or a thread."""
+        """Return a new, not yet granted `Acquisition` for the task or thread `owner`.
+
+        `is_block` is true for a `with` block, and false for a call of `acquire`. Raise
+        `RuntimeError` if the request is a nested `with` block that would deadlock.
+        """
         if is_block and self._is_exclusive and self.timeout is None:
             for each in tuple(self._holds):
                 if each.owner == owner and each.is_block and each.is_held:
@@ -108,7 +116,7 @@ class Resource:
         return Acquisition(self, owner, is_block=is_block)
 
     def add(self, acquisition: Acquisition) -> None:
-        """Record a granted hold."""
+        """Add an acquisition that has been granted to this object's active holds."""
         if self._is_exclusive:  # discard this owner's earlier holds that were lost
             for each in tuple(self._holds):
                 if each.owner == acquisition.owner and not each.is_block and not each.is_held:
@@ -123,7 +131,7 @@ class Resource:
         return own + [each for each in holds if each.owner != owner]
 
     def current(self, owner: Hashable) -> Acquisition | None:
-        """Return the hold that the lock object reports to the task or thread `owner`.
+        """Return the hold that `is_held` and `fencing` describe for the task or thread `owner`.
 
         The result is the newest hold of `owner`. If `owner` has no hold, the result is the oldest
         hold of any other owner. If all holds were released, the result is the most recently granted
@@ -145,10 +153,10 @@ class Resource:
 
 
 class Acquisition:
-    """One hold of a resource, from the request to its release or loss.
+    """One acquisition (hold) of a lock, permit, leadership or job, until its release or loss.
 
     Attributes:
-        claim: The granted claim; None until the hold is granted.
+        claim: The wait queue contender that obtained the hold; None until the hold is granted.
         ended: Set when the hold is released or lost.
         loss: The reason why the hold was lost; None if the hold was not lost.
     """
@@ -202,9 +210,10 @@ class Acquisition:
         return granted
 
     async def _contend(self, on_wait: Callable[[Claim], None] | None) -> bool | None:
-        """Make one attempt to acquire the resource, using a new ticket.
+        """Make one attempt to acquire the resource, by entering its wait queue with a new key.
 
-        Return whether the hold was granted, or None if the caller must retry.
+        Return whether the hold was granted. Return None if the key or its session was lost, so that
+        the caller must retry.
         """
         store = self.resource.store
         session = await store.sessions.borrow(self.resource.ttl)
@@ -250,7 +259,7 @@ class Acquisition:
         self._end(reason)
 
     def _end(self, loss: str | None = None) -> None:
-        """End the hold and start to delete its keys.
+        """End the hold, and start a background task that deletes the hold's keys from the store.
 
         The hold is recorded as lost if `loss` is given or one of its sessions is not alive.
         """
@@ -302,7 +311,7 @@ class Acquisition:
         return LockLost(f"{self.resource.label}: {self.loss}")
 
     async def wait_lost(self, timeout: float | None) -> bool:
-        """Wait until the hold ends; return whether it was lost."""
+        """Wait until the hold ends or `timeout` expires; return whether the hold was lost."""
         try:
             async with asyncio.timeout(timeout):
                 await self.ended.wait()

@@ -26,7 +26,8 @@ from shoal.coordination.session import Session
 from shoal.coordination.view import View
 from shoal.parsing.arguments import check_count
 
-#: Maximum permits of a semaphore or parties of a barrier, so that all tickets fit in one response.
+#: Maximum number of permits of a semaphore, or of parties of a barrier. Each holder or party writes
+#: one key, and the limit ensures that all of those keys fit in one response.
 PERMITS_MAX = 2000
 
 _T = TypeVar("_T")
@@ -52,7 +53,7 @@ class CoordinationAPI(KeyValueAPI):
         raises `LockLost`.
 
         Args:
-            name: The key that is locked.
+            name: The name of the lock, which is also the store key that is locked.
             ttl: Seconds after which the lock of a dead holder is freed; at least 1.
             value: The key's value while the lock is held. By default, an existing key keeps its
                 value. If the lock has to create the key, the default value is this node's name.
@@ -167,7 +168,8 @@ class CoordinationAPI(KeyValueAPI):
         The mapping is fully loaded when the block is entered, and is updated in the background.
 
         Args:
-            prefix: The prefix. The mapping's keys include it.
+            prefix: The key prefix to mirror. The mapping's keys are full keys, including the
+                prefix.
             decode: A function that converts a value, such as `json.loads`. If the function raises
                 an exception, the view omits the key, logs the failure, and lists the key in its
                 `errors` attribute.

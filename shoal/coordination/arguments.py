@@ -19,7 +19,7 @@ def check_text(argument: str, text: object) -> str:
 
 
 def check_name(kind: str, name: str) -> str:
-    """Validate and return the name of a recipe."""
+    """Validate and return the name of a lock, queue or other object of the given `kind`."""
     if not check_text(f"the name of a {kind}", name) or "\0" in name[1:]:
         raise ValueError(f"the name of a {kind} must not be empty or contain NUL: {name!r}")
     return name
@@ -33,7 +33,7 @@ def check_value(value: bytes) -> bytes:
 
 
 def check_ttl(ttl: float) -> float:
-    """Validate and return the TTL of a session."""
+    """Validate and return a session's TTL, which must be at least `TTL_MIN` seconds."""
     milliseconds("ttl", ttl)
     if ttl < TTL_MIN:
         raise ValueError(f"ttl must be at least {TTL_MIN:g} second, not {ttl}")

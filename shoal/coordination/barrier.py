@@ -2,8 +2,9 @@
 
 Each party writes a ticket, which is a key that the party's session owns. The ticket of a dead party
 therefore expires. Another key, the gate, stores a revision. A party may pass if its ticket was
-created at or before that revision. A party that sees enough waiting tickets advances the gate's
-revision. The last party to leave deletes the gate.
+created at or before that revision. A party that sees enough waiting tickets opens the barrier, by
+storing the creation revision of the last admitted ticket in the gate. The last party to leave
+deletes the gate.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from shoal.engine.public import PublicObject
 
 
 class _Party(Ticket):
-    """One arrival at a barrier."""
+    """One caller that waits at a barrier, represented by a key that its session owns."""
 
     def __init__(self, store: Store, session: Session, name: str, parties: int) -> None:
         root = store.line_prefix("barrier", name)
@@ -36,7 +37,7 @@ class _Party(Ticket):
         self._created = 0
 
     async def wait(self, on_wait: Callable[[], object]) -> None:
-        """Write this party's ticket, and wait for the other parties.
+        """Write the key that announces this party's arrival, and wait for the other parties.
 
         Raises:
             TicketLost: The session expired before the barrier opened.
@@ -69,7 +70,8 @@ class _Party(Ticket):
     async def _open(self, gate: Entry | None, tickets: tuple[Entry, ...]) -> bool:
         """Try to open the barrier if enough parties, including this party, are waiting.
 
-        Return whether a write was attempted.
+        Return True if the transaction that opens the barrier was sent, even if the transaction's
+        condition failed.
         """
         passed = 0 if gate is None else int(gate.value)
         waiting = [ticket for ticket in tickets if ticket.create_revision > passed]
@@ -84,7 +86,7 @@ class _Party(Ticket):
         return True
 
     async def _follow(self, position: Position, timeout: float) -> tuple[bool, Position]:
-        """Wait up to `timeout` seconds for the gate to change.
+        """Wait up to `timeout` seconds for a change to the key that opens the barrier (the gate).
 
         Return whether a change admits this party, and the position at which to resume the watch.
         """
@@ -95,9 +97,10 @@ class _Party(Ticket):
         return any(self._admits(event.entry) for event in events), position
 
     async def _was_admitted(self, position: Position, revision: int) -> bool:
-        """Return whether the gate's history shows that this party was admitted.
+        """Return whether the barrier opened for this party between `position` and `revision`.
 
-        The other parties may already have passed and deleted the gate.
+        The method reads the history of the key that opens the barrier (the gate), because the other
+        parties may already have passed and deleted that key.
         """
         while position.revision < revision:
             is_admitted, position = await self._follow(position, 0.1)
@@ -114,7 +117,8 @@ class _Party(Ticket):
     def cleanup(self) -> Txn:
         """Return the transaction that removes this party from the barrier.
 
-        The transaction's first operation reads the gate.
+        The transaction's first operation reads the key that opens the barrier (the gate), so that
+        the result shows whether the party was admitted in the meantime.
         """
         gate = self._gate
         # A party that withdraws rewrites the gate, so that a concurrent attempt to open the gate
@@ -181,9 +185,9 @@ class Barrier(PublicObject):
 
 
 async def sweep_barriers(store: Store) -> None:
-    """Delete the gates of barriers whose last party has died.
+    """Delete the leftover `passed` key of each barrier whose last party has died.
 
-    The store must support hidden keys.
+    The store must support hidden keys, which are keys that begin with a NUL character.
     """
     entries, _ = await store.select(Range("\0shoal/barrier/", keys_only=True), stale=True)
     in_use = {entry.key.rpartition("/parties/")[0] for entry in entries}

@@ -5,9 +5,10 @@ their creation. A contender watches only the ticket that blocks it, so a release
 contenders. No ticket can be inserted before an existing ticket. A contender may therefore proceed
 as soon as a read shows no earlier ticket, even if the read is stale.
 
-If the backend has a `DeletionLog`, the contenders in a short queue watch the deletions of all
-tickets instead. Those deletions prove that no earlier ticket remains and that the contender's own
-ticket still exists, so the contender proceeds without a read.
+If the backend provides a `DeletionLog`, the contenders in a short queue watch the deletions of all
+tickets in the queue, instead of watching one ticket each. Those deletions prove that no earlier
+ticket remains and that the contender's own ticket still exists, so the contender proceeds without a
+read.
 
 Source: the lock recipes of ZooKeeper and of etcd's `concurrency` package.
 """
@@ -31,23 +32,26 @@ from shoal.coordination.session import Session
 from shoal.coordination.store import Store, expect, one_key, refusals, under
 from shoal.errors import Refused
 
-#: Maximum seconds between two linearizable reads by a contender. The reads are needed because the
-#: contender's watch may use a server that is partitioned from the leader.
+#: Maximum seconds between two linearizable reads of the wait queue by a waiting contender. The
+#: reads are needed because the contender's watch may use a server that is partitioned from the
+#: leader.
 RECHECK_MAX: Final = 10.0
 
-#: A contender starts a `DeletionLog` only if fewer than this many tickets precede its own. The
-#: limit bounds the number of clients that the store notifies of each release.
+#: A contender starts to watch all deletions in its wait queue (a `DeletionLog`) only if fewer than
+#: this many other contenders are earlier in the queue. The limit bounds the number of clients that
+#: the store notifies of each release.
 SHORT_LINE: Final = 8
 
-#: The suffix of the ticket of a shared lock.
+#: The suffix of the wait queue key (ticket) of a contender for a shared lock.
 _SHARED: Final = ".shared"
 
-#: A callback that runs before each wait for another contender; None for a single attempt.
+#: A callback that runs each time before a contender waits for another client. None means that the
+#: contender makes a single attempt and never waits.
 OnWait: TypeAlias = Callable[[], None] | None
 
 
 class TicketLost(Exception):
-    """The ticket or its session has disappeared, so the contender must start again."""
+    """A contender's wait queue key or session may be gone, so the contender must start again."""
 
 
 class Ticket:
@@ -55,7 +59,7 @@ class Ticket:
 
     Attributes:
         key: The key.
-        is_written: Whether a write of the key was sent.
+        is_written: Whether a request to write the key was sent, regardless of its outcome.
         is_in_doubt: Whether the write of the key is unacknowledged and may still be applied.
     """
 
@@ -111,14 +115,15 @@ class Ticket:
     def cleanup(self) -> Txn:
         """Return an idempotent transaction that deletes the key.
 
-        The transaction's condition tests whether the ticket is still held.
+        The transaction's condition is true if the ticket's key still exists.
         """
         return Txn((Check(self.key),), (Delete(self.key),))
 
     async def release(self) -> bool | None:
-        """Delete the ticket's key, and end the ticket's use of its session.
+        """Delete the ticket's key, and remove the ticket from its session's users.
 
-        Return whether the ticket was still held, or None if that is unknown.
+        Return whether the condition of `cleanup` was true, which means that the ticket or its lock
+        had not been lost. Return None if the key was never written or the outcome is unknown.
         """
         if not self.is_written:
             self.session.remove_user()
@@ -140,7 +145,9 @@ class Ticket:
 
 
 class Claim(Ticket):
-    """One contender in a wait queue.
+    """One contender in the wait queue of a lock, semaphore, election or work queue.
+
+    The contender is represented by a ticket, which is a key that the contender's session owns.
 
     Args:
         store: The store.
@@ -153,7 +160,8 @@ class Claim(Ticket):
 
     Attributes:
         fencing: The fencing token, which is set when the hold is granted.
-        held: The last known entry of the key that represents the hold.
+        held: The last known entry of the key whose loss ends the hold. The key is the ticket,
+            unless a subclass uses another key.
         has_succeeded: Whether the holder finished its work without an error.
         holder: The name of the client that held the lock when this contender arrived, if known.
     """
@@ -181,14 +189,17 @@ class Claim(Ticket):
 
     @property
     def sessions(self) -> Sequence[Session]:
-        """The sessions on which the hold depends."""
+        """The sessions that must all stay alive for this contender to keep the resource."""
         return (self.session,)
 
     async def acquire(self, on_wait: OnWait) -> bool:
-        """Wait for this contender's turn; if `on_wait` is None, return False instead of waiting.
+        """Enter the wait queue, and return True once this contender has acquired the resource.
+
+        If `on_wait` is None, return False instead of waiting for another client.
 
         Raises:
-            TicketLost: The caller must release this claim and retry with a new claim.
+            TicketLost: The contender's key or session was lost. The caller must release this claim
+                and retry with a new claim.
         """
         if on_wait is None:  # read first: a ticket of a failed attempt could block other attempts
             found = expect(await self.store.read(self._line()), RangeOk)
@@ -220,7 +231,7 @@ class Claim(Ticket):
         return expect(written, PutOk).entry, expect(line, RangeOk).entries[1:]
 
     async def _take(self, on_wait: OnWait) -> bool:
-        """Finish the acquisition once this contender is first in the wait queue."""
+        """Finish the acquisition once no earlier contender blocks this one; return success."""
         del on_wait
         return True
 
@@ -237,7 +248,7 @@ class Claim(Ticket):
         )
 
     def _blocker(self, ahead: Sequence[Entry]) -> Entry | None:
-        """Return the nearest ticket to wait for; None if it is this contender's turn."""
+        """Return the newest ticket in `ahead` that blocks this contender; None if none does."""
         if self._is_shared:
             return next((each for each in ahead if not each.key.endswith(_SHARED)), None)
         if self._is_semaphore and ahead and ahead[0].value != self._value:
@@ -280,10 +291,11 @@ class Claim(Ticket):
     async def _wait(
         self, selection: Range, after: int, matches: Callable[[Event], bool] = lambda _: True
     ) -> int | None:
-        """Return the revision of the next matching change, or None if a recheck is due.
+        """Wait for a change to `selection` after the revision `after` that satisfies `matches`.
 
-        A recheck is due after `recheck` seconds. While the watch is known to be current, the
-        recheck is postponed, up to `RECHECK_MAX` seconds in total.
+        Return the change's revision, or None after `self.recheck` seconds, when the caller must
+        read the keys again. While the watch's server is known to be in contact with the leader, the
+        wait is extended, up to `RECHECK_MAX` seconds in total.
         """
         loop, store = asyncio.get_running_loop(), self.store
         if self.recheck >= RECHECK_MAX or not store.has_current_watches:
@@ -310,13 +322,13 @@ class Claim(Ticket):
     async def _read_line(self, *, stale: bool) -> tuple[Sequence[Entry] | None, int]:
         """Return the earlier tickets, newest first, and the revision at which they were read.
 
-        The tickets are None if this contender's ticket does not exist.
+        If this contender's own ticket no longer exists, None is returned instead of the tickets.
         """
         found = expect(await self.store.read(self._line(), stale=stale), RangeOk)
         return found.entries[1:] if self.key in found.keys[:1] else None, found.revision
 
     async def monitor(self) -> None:
-        """Wait until another client deletes or takes over the key that represents the hold."""
+        """Wait until the resource is lost because another client deleted or took the held key."""
         assert self.held is not None
         key, revision = self.held.key, self.held.mod_revision
         entry: Entry | None = self.held
@@ -342,7 +354,7 @@ class Claim(Ticket):
         return entry.create_revision == self.held.create_revision
 
     async def _tend(self, entry: Entry) -> float | None:
-        """Do periodic work on the key that represents the hold, such as renewing its TTL.
+        """Do periodic maintenance on the held key `entry`, such as renewing the key's TTL.
 
         Return the number of seconds after which `monitor` must call this method again, or None if
         there is no periodic work.

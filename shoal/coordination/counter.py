@@ -1,9 +1,10 @@
 """Implements counters with compare-and-swap transactions.
 
-Each attempt is an ordinary transaction that any store can apply. The transaction also encodes the
-increment in a condition that is always true. A Shoal leader recognises that condition. The leader
-predicts the counter's value after the preceding log entries, and rewrites the attempt to expect
-that value. Concurrent attempts therefore do not conflict.
+Each attempt is an ordinary transaction that any store can apply. The transaction also contains a
+second condition, which is always true and whose operand encodes the amount to add. A Shoal leader
+recognises an increment by that second condition. The leader predicts the counter's value after the
+preceding log entries, and rewrites the attempt to expect that value. Concurrent attempts therefore
+do not conflict.
 """
 
 from __future__ import annotations
@@ -21,7 +22,8 @@ from shoal.coordination.store import Store, expect
 #: the operand is the amount to add.
 MARK: Final = "shoal increment by "
 
-#: The initial and the maximum random backoff after a conflict, in seconds.
+#: The initial and the maximum upper bound, in seconds, of the random delay before a failed
+#: compare-and-swap is retried.
 _BACKOFF: Final = (0.002, 0.25)
 
 _NUMBER: Final = re.compile(rb"\s*[-+]?[0-9]{1,19}\s*")

@@ -6,7 +6,7 @@ from shoal.errors import Refused, ShoalError
 
 
 class NoAnswer(ShoalError, TimeoutError):
-    """No server responded in time; nothing was changed.
+    """No server responded in time, and the request did not change the store.
 
     Attributes:
         sent: Whether a server may have received the request.

@@ -1,11 +1,11 @@
 """Locks that are compatible with version 0.1 clients.
 
-In addition to using the wait queue, these locks lock the store key whose name is the lock's name.
-Locking that key excludes version 0.1 clients.
+A contender enters the lock's wait queue, and also applies the store's `Lock` command to the key
+that has the lock's name. Locking that key prevents version 0.1 clients from acquiring the lock.
 
-Version 0.1 clients do not use the wait queue, and lock the key whenever it is free. The first
-contender in the queue therefore locks the key too. If the queue is empty, a single write enters the
-queue and locks the key.
+Version 0.1 clients do not use the wait queue, and lock the key whenever it is free. The contender
+at the front of the queue must therefore lock the key before it holds the lock. If the queue is
+empty, a single write enters the queue and locks the key.
 
 If the holder knows the next exclusive waiter, the transaction that releases the lock also locks the
 key for that waiter. With this handoff, passing on the lock takes one write instead of two.
@@ -14,10 +14,10 @@ Only one session can lock a key. The holders of a shared lock therefore lock the
 session, called the group session. Every holder renews the group session. The last holder to leave
 unlocks the key.
 
-A key that was created only for locking is deleted when the lock is released. The session cannot own
-that key, because the session's expiry would also delete a value that the holder has stored there.
-Instead, a marker under the prefix `_CREATED` records the key, and `sweep_lock_keys` deletes the key
-after its holder dies.
+A key that was created only for locking is deleted when the lock is released. The holder's session
+cannot own that key, because the session's expiry would also delete a value that the holder has
+stored there. Instead, a marker key under the prefix `_CREATED` stores the locked key's name, and
+`sweep_lock_keys` deletes the locked key after its holder dies.
 """
 
 from __future__ import annotations
@@ -52,28 +52,33 @@ from shoal.coordination.store import Store, expect, one_key, refusals
 #: The `flags` value that marks a key as created by a lock. An ordinary write resets the flags.
 LOCK_ONLY: Final = 0x73686F616C4C
 
-#: The prefix under which the keys that locks have created are listed.
+#: The prefix of the marker keys. Each marker names one key that was created only to be locked.
 _CREATED: Final = "\0shoal/lock-key/"
 
 #: The common prefix of the wait queues of all locks.
 _LINES: Final = "\0shoal/lock/"
 
-#: The value of an exclusive ticket that is first in the wait queue. Contenders share sessions, so
-#: the key's lock session alone does not identify the holder.
+#: The value that an exclusive contender stores in its wait queue key (ticket) once the contender is
+#: first in the queue. The value is needed because contenders share sessions, so the session that
+#: has locked the key does not identify the holder.
 _FIRST: Final = b"first"
 
-#: The prefix of the value of a ticket that accepts a handoff. The rest of the ticket's value is the
-#: value to store in the locked key.
+#: A waiter begins the value of its wait queue key with this prefix to let the previous holder lock
+#: the key on the waiter's behalf (a handoff). The bytes after the prefix are the value to store in
+#: the locked key.
 _NEXT: Final = b"next "
 
-#: Maximum size in bytes of a lock value that can be stored in a ticket for a handoff.
+#: Maximum size in bytes of a lock's `value` that a waiter stores in its wait queue key. A waiter
+#: with a larger value locks the key itself, instead of receiving the lock from the previous holder.
 _NEXT_BYTES_MAX: Final = 1024
 
-#: Maximum number of consecutive handoffs, counted in the flags of the holder's ticket. After that
-#: many handoffs the key is unlocked, so that version 0.1 clients do not starve.
+#: Maximum number of consecutive times that a holder passes the lock directly to the next waiter.
+#: The count is stored in the `flags` of the holder's wait queue key. At the limit, the holder
+#: unlocks the key instead, so that version 0.1 clients do not starve.
 HANDOFFS_MAX: Final = 15
 
-#: The prefix of a group session's ID. In the ID, the TTL in milliseconds follows the prefix.
+#: The ID prefix of a group session, which is the session that all holders of a shared lock use to
+#: lock the key. In the ID, the session's TTL in milliseconds follows the prefix.
 _GROUP: Final = "shoal readers "
 
 
@@ -112,7 +117,7 @@ class _KeyLock(Claim):
     def _unlock(self, is_disposable: Check, restore: Operation | None = None) -> tuple[Txn, Delete]:
         """Return the operations that unlock the key, and delete it if `is_disposable` is true.
 
-        The caller must check that `_locker` holds the key's lock.
+        The caller must check that the session `_locker` has locked the key.
         """
         delete = Unlock(self._name, self._locker, delete=True)
         keep = restore or Unlock(self._name, self._locker)
@@ -143,7 +148,7 @@ class ExclusiveKeyLock(_KeyLock):
         self._handoffs = 0
 
     def _is_stored(self) -> tuple[Check, Check]:
-        """Return conditions that are true if the key is unlocked and was not created by a lock."""
+        """Return the conditions that the key is unlocked and was not created only for locking."""
         return Check(self._name, "lock", "=", ""), Check(self._name, "flags", "!=", LOCK_ONLY)
 
     def _try_unseen(self) -> tuple[Operation, ...]:
@@ -154,7 +159,11 @@ class ExclusiveKeyLock(_KeyLock):
         return Put(self.key, _FIRST), Txn((Check(name, operand=False),), create, keep)
 
     def _try_seen(self, entry: Entry) -> tuple[Operation, ...]:
-        """Return the operations that try to lock the key, if `entry` is still its current entry."""
+        """Return operations that try to lock the key, provided that it still matches `entry`.
+
+        If a dead holder of a shared lock has left the key locked, the operations only unlock the
+        key.
+        """
         name, value = self._name, self._key_value
         is_unchanged = Check(name, "mod", "=", entry.mod_revision)
         if entry.lock_session:
@@ -171,9 +180,10 @@ class ExclusiveKeyLock(_KeyLock):
         return Put(self.key, _FIRST), Txn((is_unchanged,), take)
 
     async def _enqueue(self) -> tuple[Entry, Sequence[Entry]]:
-        """Write the ticket, and lock the key in the same transaction if the queue is empty.
+        """Enter the wait queue; if the queue is empty, lock the key in the same transaction.
 
-        Every server applies the transaction, so the branch for a free lock contains no reads.
+        The transaction's branch for a free lock contains no reads, because every server would have
+        to execute those reads when it applies the transaction.
         """
         name, is_empty = self._name, Check(prefix=self.prefix, operand=False)
         value = self.store.name.encode() if self._key_value is None else self._key_value
@@ -203,8 +213,8 @@ class ExclusiveKeyLock(_KeyLock):
     async def _read_line(self, *, stale: bool) -> tuple[Sequence[Entry] | None, int]:
         """Read the wait queue; see `Claim._read_line`.
 
-        If this contender is first, record the next ticket, and detect whether the previous holder
-        has handed the lock to this contender.
+        If this contender is first in the queue, record the next waiter's key, and detect whether
+        the previous holder has handed the lock to this contender.
         """
         read = Txn(then=(Range(self.prefix, sort="create", limit=2), Get(self._name)))
         found, locked = expect(await self.store.read(read, stale=stale), TxnOk).results
@@ -283,11 +293,14 @@ class SharedKeyLock(_KeyLock):
 
     @property
     def sessions(self) -> Sequence[Session]:
-        """The holder's session and the group session."""
+        """This contender's own session and, once joined, the session shared by all holders."""
         return (self.session,) if self._group is None else (self.session, self._group)
 
     def _reader(self) -> tuple[str, str]:
-        """Return this holder's group membership key, and the prefix of all membership keys."""
+        """Return the key that lists this contender as a holder of the shared lock, and its prefix.
+
+        All holders that use the same group session write such a key under the same prefix.
+        """
         prefix = self.store.line_prefix("reader", self._locker)
         return prefix + self.key.removeprefix(self.prefix), prefix
 
@@ -321,7 +334,7 @@ class SharedKeyLock(_KeyLock):
         self._group, self._locker = group, group.id
 
     async def _join(self, holder: str) -> Result:
-        """Become a member of the group that has locked the key."""
+        """Acquire the shared lock by joining the session `holder`, which has locked the key."""
         group = self.store.sessions.create(_group_ttl(holder))
         group.id = holder
         await group.renew()
@@ -329,7 +342,10 @@ class SharedKeyLock(_KeyLock):
         return await self._enter(self._is_locked())
 
     async def _lead(self, entry: Entry | None) -> Result:
-        """Lock the unlocked key with a new group session."""
+        """Become the first holder of the shared lock, by locking the key with a new session.
+
+        Later holders join the new session (the group session).
+        """
         group = self.store.sessions.create(self.session.ttl)
         await group.open(f"{_GROUP}{round(group.ttl * 1000)}")
         self._use_group(group)
@@ -349,7 +365,8 @@ class SharedKeyLock(_KeyLock):
     def cleanup(self) -> Txn:
         """Return the transaction that leaves the wait queue.
 
-        The last holder also unlocks the key.
+        If this contender is the last holder of the shared lock, the transaction also unlocks the
+        key.
         """
         if self._group is None:
             return super().cleanup()
@@ -360,7 +377,7 @@ class SharedKeyLock(_KeyLock):
         return Txn((Check(reader), self._is_locked()), (if_last, *leave), leave)
 
     async def release(self) -> bool | None:
-        """Leave the wait queue and the group.
+        """Leave the wait queue, and stop renewing the session that the lock's holders share.
 
         Return whether the lock was held, or None if that is unknown.
         """
@@ -374,7 +391,9 @@ class SharedKeyLock(_KeyLock):
 async def sweep_lock_keys(store: Store) -> bool:
     """Delete the keys that were created only for locking and whose lock holders have died.
 
-    Return False if such a key may remain, because a client without a ticket has locked the key.
+    Return True if every such key still has contenders in its wait queue, so that there was nothing
+    to delete. Otherwise return False, because a key may remain if a client has locked the key
+    without using the wait queue.
     """
     markers, _ = await store.select(Range(_CREATED), stale=True)
     if not markers:
@@ -400,13 +419,16 @@ def _only_locks_wrote(entry: Entry) -> bool:
 
 
 def _group_ttl(session: str) -> float:
-    """Return the TTL of `session` if it is a group session, and 0 otherwise."""
+    """Return the TTL in seconds encoded in a shared lock's session ID; 0 for any other ID."""
     number = session.removeprefix(_GROUP).partition("-")[0]
     return int(number) / 1000 if session.startswith(_GROUP) and number.isdecimal() else 0.0
 
 
 def _delay(result: Result) -> float | None:
     """Return the remaining seconds of the lock delay that made a transaction fail.
+
+    As in Consul, a lock delay is a period after a session ends in which the session's keys cannot
+    be locked.
 
     Return None if the transaction did not fail because of a lock delay.
     """

@@ -32,10 +32,10 @@ from shoal.parsing.durations import milliseconds
 class KeyValueAPI:
     """The methods that read, write and watch the keys of a replicated store.
 
-    Each call finds the leader, waits if there is no leader, and is executed at most once. A write
-    raises `StoreRefused` if the store rejects it. If no response arrives in time, a write raises
-    `OutcomeUnknown` if it may have been applied, and `NoAnswer` otherwise. A call can be cancelled
-    at any time.
+    A call is sent to the leader automatically, and waits while there is no leader. Only a stale
+    read needs no leader. A write is applied at most once. A write raises `StoreRefused` if the
+    store rejects it. If no response arrives in time, a write raises `OutcomeUnknown` if it may have
+    been applied, and `NoAnswer` otherwise. A call can be cancelled at any time.
     """
 
     if TYPE_CHECKING:
@@ -48,8 +48,8 @@ class KeyValueAPI:
 
         Args:
             key: The key.
-            stale: Read from a single replica, which may be out of date. A server reads its own
-                replica. A stale read needs no quorum.
+            stale: Read from a single replica, which may be out of date. If this node is a server,
+                the node reads its own replica. A stale read needs no quorum.
         """
         return expect(await self._backend.read(Get(key), stale=stale), GetOk).entry
 
@@ -171,8 +171,9 @@ class KeyValueAPI:
     def watch_all(self, prefix: str = "", *, after: int | None = None) -> Watch:
         """Watch all keys that begin with a prefix; see `watch`.
 
-        The current entries come first, in the order of their revisions. Every later change is
-        delivered once and in order, even if servers fail.
+        Unless `after` is given, the iterator first yields an event for each existing key, in the
+        order of the keys' `mod_revision`. Every later change is delivered once and in order, even
+        if servers fail.
         """
         return Watch(self._backend, under(check_text("prefix", prefix)), after)
 
@@ -183,7 +184,7 @@ class KeyValueAPI:
 
         Args:
             command: The command.
-            actor: The accessor ID of the token whose permissions apply, if access control is
+            actor: The accessor ID of the ACL token whose permissions apply, if access control is
                 enabled.
         """
         return await self._backend.write(command, actor=actor)
@@ -195,10 +196,10 @@ class KeyValueAPI:
 
         Args:
             command: The command.
-            stale: Read from a single replica, which may be out of date. A server reads its own
-                replica. If `stale` is false, the result includes every write that was acknowledged
-                before the call.
-            actor: The accessor ID of the token whose permissions apply, if access control is
+            stale: Read from a single replica, which may be out of date. If this node is a server,
+                the node reads its own replica. If `stale` is false, the result includes every write
+                that was acknowledged before the call.
+            actor: The accessor ID of the ACL token whose permissions apply, if access control is
                 enabled.
         """
         return await self._backend.read(command, stale=stale, actor=actor)
@@ -226,7 +227,9 @@ class KeyValueAPI:
 
 
 def _claiming(operation: Operation, checked: Container[str | None]) -> Operation:
-    """Return the operation, changed so that a conditional write always creates a revision.
+    """Return `operation`, with `force` set if it is a conditional `Put`.
+
+    A `Put` is conditional if it has `cas` or `if_version`, or if its key is in `checked`.
 
     Without `force`, a write of an unchanged value keeps the key's revision, so two writes with the
     same condition could both succeed.

@@ -1,4 +1,4 @@
-"""Locks and semaphores for asyncio. An `async with` block is cancelled when its hold is lost."""
+"""Locks and semaphores for asyncio. An `async with` block is cancelled if its lock is lost."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from shoal.engine.public import PublicObject, add_aliases, renamed_argument
 
 
 class HoldState(PublicObject):
-    """The attributes of a hold, which any thread may read."""
+    """The state of one acquisition (hold) of a lock, permit or job, readable by any thread."""
 
     def __init__(self, acquisition: Acquisition) -> None:
         self._acquisition = acquisition
@@ -56,7 +56,7 @@ _Handle = TypeVar("_Handle", bound=Hold)
 
 
 class _Block:
-    """Cancels the task in an `async with` block when the block's hold is lost."""
+    """Cancels the task in an `async with` block when the block's lock, permit or job is lost."""
 
     def __init__(self, acquisition: Acquisition, task: asyncio.Task[object]) -> None:
         self._acquisition = acquisition
@@ -70,7 +70,7 @@ class _Block:
             self._has_cancelled = self._task.cancel()
 
     def leave(self) -> bool:
-        """Stop monitoring the hold.
+        """Stop cancelling the task on a loss of the lock, because the block is exiting.
 
         Return True if the task was cancelled because the hold was lost, and for no other reason.
         """
@@ -223,7 +223,7 @@ _Lock = TypeVar("_Lock", bound=Lock)
 
 
 def make_lock(kind: type[_Lock], resource: Resource) -> _Lock:
-    """Return a lock or a semaphore for a resource.
+    """Return an instance of `kind`, which is `Lock` or `Semaphore`, that acquires `resource`.
 
     This function bypasses the constructor of `Lock`, which keeps its version 0.1 signature.
     """

@@ -21,10 +21,10 @@ from shoal.engine.public import PublicObject
 
 
 class JobClaim(Claim):
-    """A worker that waits for a job, and then holds it.
+    """One worker's attempt to take a job: the worker waits in a queue, and then claims a job.
 
     Attributes:
-        job: The job's entry, once claimed.
+        job: The store entry of the claimed job; None until a job is claimed.
     """
 
     def __init__(self, store: Store, session: Session, name: str) -> None:

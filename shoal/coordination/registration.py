@@ -1,4 +1,4 @@
-"""A key that exists for as long as its process is alive."""
+"""A key that exists in the store for as long as the process that registered it is alive."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ LOGGER = logging.getLogger("shoal.node")
 
 
 class _Keeper:
-    """Maintains the key during one `with` block, in a background task."""
+    """Keeps a registration's key in the store during one `with` block, using a background task."""
 
     def __init__(self, store: Store, key: str, value: bytes, ttl: float) -> None:
         self.stopped = Latch()
@@ -117,7 +117,7 @@ class _Keeper:
         return self._is_in_doubt and entry.value != self._value
 
     def _leave(self) -> None:
-        """Release the session, and start to delete the key if the session owns the key."""
+        """Stop using the session, and delete the key in the background if the session owns it."""
         session, self._session, self._is_present = self._session, None, False
         if session is not None and session.is_alive:
             delete = Txn((Check(self._key, "owner", "=", session.id),), (Delete(self._key),))

@@ -9,11 +9,11 @@ after its last use. An uncontended lock therefore costs one write to acquire and
 release. A lock or registration that uses a session is called a user. The session may outlive a
 user, so each user's keys must be deleted explicitly; see `Session.release`.
 
-If all users of a session are waiting, the session is renewed half as often. A waiter holds nothing,
-so the client does not expire a waiter by its own clock. A waiter keeps its position in the wait
-queue for as long as the session exists in the store. The store's clock stops while the cluster has
-no leader. A session that has only waiters can therefore survive a Raft election that takes longer
-than the session's TTL.
+If all users of a session are still waiting to acquire a lock, the session is renewed half as often.
+A waiter holds nothing, so the client does not give up the session as soon as the TTL has passed on
+the client's clock. A waiter keeps its position in the wait queue for as long as the session exists
+in the store. The store's clock stops while the cluster has no leader. A session that has only
+waiters can therefore survive a Raft election that takes longer than the session's TTL.
 """
 
 from __future__ import annotations
@@ -34,11 +34,12 @@ from shoal.errors import ShoalError
 #: The number of renewals per TTL. The session survives if one renewal succeeds within each TTL.
 RENEWALS: Final = 4
 
-#: The number of renewals per TTL while all users of the session are waiting.
+#: The number of renewals per TTL while the session holds nothing and is used only to wait for
+#: locks.
 WAITING_RENEWALS: Final = 2
 
-#: Seconds past the TTL during which the client still tries to renew a session that has only
-#: waiters.
+#: Seconds past the TTL during which the client still tries to renew a session that holds nothing
+#: and is used only to wait for locks.
 WAITING_GRACE: Final = 5.0
 
 #: Maximum seconds between two checks of `boot_time`. The checks detect that a session has expired
@@ -48,13 +49,13 @@ CLOCK_INTERVAL: Final = 1.0
 #: Seconds between a failed request and its retry.
 RETRY_PAUSE: Final = 0.05
 
-#: Maximum number of users of one session. Each user owns up to three keys, and the store limits the
-#: number of keys per session.
+#: Maximum number of locks and registrations (users) that share one session. Each user owns up to
+#: three keys, and the store limits the number of keys per session.
 USERS_MAX: Final = 1000
 
-#: The fraction of the TTL that a session must have left to accept a new user. Even a session that
-#: has only waiters is renewed while more than this fraction is left, so a client needs only one
-#: session for each TTL value.
+#: The fraction of its TTL that a session must have left to be reused for another lock or
+#: registration. A session in use is normally renewed before its remaining time falls to this
+#: fraction, so a client needs only one session for each TTL value.
 _MARGIN: Final = 0.4
 
 _CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
@@ -78,7 +79,10 @@ class _Store(Protocol):
 
 
 class Session:
-    """The client-side state of one session. The session is renewed while it has users.
+    """The client-side state of one session.
+
+    The session is renewed while it has users, which are the locks and registrations whose keys the
+    session owns.
 
     Attributes:
         id: The session's ID in the store; "" until the session is open.
@@ -116,7 +120,7 @@ class Session:
         return self.remaining > 0
 
     def has_room(self, margin: float) -> bool:
-        """Return whether the session can accept another user.
+        """Return whether another lock or registration may use the session.
 
         The result is False unless the session has more than `margin` seconds remaining.
         """
@@ -139,13 +143,16 @@ class Session:
         return True
 
     def lose(self, reason: str = "") -> None:
-        """Stop relying on the session, and notify its users."""
+        """Mark the session as lost, and notify the locks and registrations that use it."""
         if not self.lost.is_set:
             self.reason = reason or self.reason
             self.lost.set()
 
     def add_user(self) -> None:
-        """Add a user. The session is renewed until the user calls `remove_user` or `release`."""
+        """Record that one more lock or registration uses the session.
+
+        The session is renewed at least until the matching call of `remove_user` or `release`.
+        """
         self._users += 1
         self._tighten()
         if self not in self._active:
@@ -153,14 +160,17 @@ class Session:
             self._store.spawn(self._keep_alive())
 
     def remove_user(self) -> None:
-        """End one use of the session."""
+        """Record that a lock or registration no longer uses the session."""
         self._users -= 1
         if not self.is_alive:  # never renew again, because only the expiry deletes the user's keys
             self.lose()
 
     @contextmanager
     def waiting(self) -> Iterator[None]:
-        """Count one user of the session as a waiter, not a holder, during a `with` block."""
+        """Record, during a `with` block, that one of the session's users is waiting for a lock.
+
+        The session is renewed less often while all of its users are waiting.
+        """
         self._waiters += 1
         try:
             yield
@@ -172,15 +182,19 @@ class Session:
                 self.lose()
 
     def _tighten(self) -> None:
-        """Remove the extra time that `_run_until` allows while all users are waiting."""
+        """Restore the normal renewal deadline, because the session may now hold a lock.
+
+        The call removes the `extra` time from the timeout of a running `_run_until`.
+        """
         relaxed, self._relaxed = self._relaxed, None
         if relaxed is not None and not relaxed[0].expired():
             relaxed[0].reschedule(relaxed[1])
 
     async def _run_until(self, work: Awaitable[object], seconds: float, extra: float) -> bool:
-        """Return whether `work` finishes in time.
+        """Await `work` with a timeout; return whether `work` finished in time.
 
-        The time limit is `seconds + extra` while all users are waiting, and `seconds` otherwise.
+        The time limit is `seconds + extra` while the session is used only to wait for locks, and
+        `seconds` otherwise.
         """
         deadline = self._loop.time() + seconds
         try:
@@ -219,10 +233,10 @@ class Session:
     async def release(
         self, key: str, cleanup: Txn, *, is_in_doubt: bool, preferred: Txn | None = None
     ) -> TxnOk | None:
-        """Remove the keys of one user, and end that use of the session.
+        """Delete the keys of one lock or registration, which then no longer uses the session.
 
         Args:
-            key: The user's key, which `cleanup` deletes.
+            key: The key of the lock contender or registration, which `cleanup` deletes.
             cleanup: A transaction that is safe to repeat. The transaction is retried until the
                 store acknowledges it or the session expires.
             is_in_doubt: Whether an unacknowledged write may still create `key`.
@@ -261,7 +275,7 @@ class Session:
         return None
 
     async def _remove_late_write(self, key: str, cleanup: Txn) -> None:
-        """Run `cleanup` again if a delayed write creates `key` while the session has users."""
+        """Run `cleanup` again if a delayed write creates `key` while the session is in use."""
         while self._users and self.is_alive:
             await asyncio.sleep(self.ttl / RENEWALS)
             with suppress(ShoalError):
@@ -281,11 +295,14 @@ class SessionPool:
         self._active: dict[Session, None] = {}  # sessions with a renewal task, in a stable order
 
     def create(self, ttl: float) -> Session:
-        """Return a new, unopened session that the pool does not share with other users."""
+        """Return a new, unopened session that `borrow` never returns to another caller."""
         return Session(self._store, ttl, self._active)
 
     async def borrow(self, ttl: float) -> Session:
-        """Return a live session with this TTL, after adding the caller as a user."""
+        """Return a live, shared session with the TTL `ttl`, opening a session if necessary.
+
+        The caller must later call the session's `remove_user` or `release`.
+        """
         attempts = 0
         while True:
             session = self._current.get(ttl)

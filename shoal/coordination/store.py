@@ -39,7 +39,7 @@ from shoal.errors import Refused
 #: Maximum total size in bytes of the keys and values in one page of a listing.
 PAGE_BYTES: Final = 1 << 19
 
-#: Seconds that one request for changes waits at a server.
+#: Maximum seconds for which a server holds one watch request (a long poll) if nothing changes.
 WATCH_TIME: Final = 20.0
 
 _T = TypeVar("_T")
@@ -58,14 +58,17 @@ class Position(NamedTuple):
 
 
 class Deletions(NamedTuple):
-    """The keys that were deleted between a given revision and `revision`."""
+    """The result of `DeletionLog.wait`: the deleted keys, complete up to `revision`."""
 
     keys: Collection[str]
     revision: int
 
 
 class DeletionLog(Protocol):
-    """The recent deletions under a key prefix, which one watch receives for all contenders."""
+    """The recent deletions in a lock's wait queue, which one client's contenders share.
+
+    A single watch on the queue's key prefix receives the deletions.
+    """
 
     async def wait(self, keys: Collection[str], after: int, timeout: float) -> Deletions | None:
         """Wait until one of `keys` has been deleted after the revision `after`.
@@ -85,7 +88,8 @@ class Store(ABC):
         name: The client's name, for logs and as the default value of a lock.
 
     Attributes:
-        has_key_locks: Whether the store has the commands `Lock` and `Unlock`, and hidden keys.
+        has_key_locks: Whether the store supports the commands `Lock` and `Unlock`, and hidden keys
+            (keys that begin with a NUL character).
         has_deletion_logs: Whether the backend implements `deletion_log`.
         resolves_writes: Whether `write` raises `OutcomeUnknown` only after retrying for the whole
             request timeout.
@@ -123,8 +127,8 @@ class Store(ABC):
         If the store rejects the command, this method returns the `Refusal` instead of raising.
 
         Raises:
-            NoAnswer: The command was not applied.
-            OutcomeUnknown: The command may have been applied, or may still be.
+            NoAnswer: No server responded in time, and the command was not applied.
+            OutcomeUnknown: The command may have been applied, or may still be applied later.
             NotRunning: The client is closed.
         """
 
@@ -141,7 +145,8 @@ class Store(ABC):
 
         Raises:
             NoAnswer: No server responded in time.
-            WatchLost: The changes are compacted, or the store was replaced.
+            WatchLost: The requested changes have been compacted, or `after` belongs to a store that
+                has since been replaced with a different store.
         """
 
     @abstractmethod
@@ -155,7 +160,7 @@ class Store(ABC):
     # --- methods that a backend may override
 
     def line_prefix(self, kind: str, name: str) -> str:
-        """Return the key prefix of the wait queue for a recipe of this kind."""
+        """Return the key prefix of the wait queue of `name`; `kind` is, for example, "lock"."""
         del kind
         return f"{name}/"
 
@@ -169,9 +174,10 @@ class Store(ABC):
         return Position(revision)
 
     def deletion_log(self, prefix: str, *, create: bool) -> DeletionLog | None:
-        """Return the log of the deletions under a prefix; None if the client has no such log.
+        """Return this client's `DeletionLog` for the keys under `prefix`, or None if it has none.
 
-        A backend on which starting a watch is expensive starts a log if `create` is true.
+        If `create` is true, a backend that supports deletion logs starts a missing log. Such logs
+        are useful on backends where starting a watch is expensive.
         """
         del prefix, create
         return None
@@ -185,7 +191,7 @@ class Store(ABC):
         expect(await self.write(Put(key, value)), PutOk)
 
     async def wait(self, command: Get | Range | Count | Keys, index: int, timeout: float) -> Result:
-        """Execute a blocking query."""
+        """Execute a Consul-style blocking query; this default implementation raises `Refused`."""
         del command, index, timeout
         raise Refused("this store does not support blocking queries: use `watch`")
 
@@ -211,7 +217,10 @@ class Store(ABC):
             task.result()  # a bug: let the event loop log it
 
     def end(self, reason: str) -> None:
-        """Mark every hold as lost, and cancel the background tasks. Called when a client closes."""
+        """Mark all of this client's sessions and locks as lost, and cancel its background tasks.
+
+        The client calls this method when it closes.
+        """
         self.sessions.end(reason)
         for task in self._tasks:
             task.cancel()
@@ -241,7 +250,11 @@ class Store(ABC):
         timeout: float,
         matches: Callable[[Event], bool] = lambda _: True,
     ) -> int | None:
-        """Return the revision of the next matching change; None on a timeout or a lost watch."""
+        """Wait for a change to `selection` after the revision `after` that satisfies `matches`.
+
+        Return the change's revision. Return None after `timeout` seconds, or if the store can no
+        longer deliver the changes (`WatchLost`).
+        """
         position = self.position(after)
         with suppress(TimeoutError, WatchLost):
             async with asyncio.timeout(timeout):

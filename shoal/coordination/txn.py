@@ -87,7 +87,7 @@ def revision_is(key: str, revision: int) -> Check:
 def holding(hold: HoldState) -> Check:
     """The condition that `hold` is still valid in the store.
 
-    `hold` is the object that a lock's `with` block yields.
+    `hold` is the object that a lock's `with` statement binds, as in `with lock as hold`.
 
     A write with this condition is never applied after the next holder has acquired the lock.
     """

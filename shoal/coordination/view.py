@@ -1,7 +1,7 @@
 """A cached mapping of the keys with a prefix.
 
-A background task watches the store and collects raw entries. Readers decode the entries, so that
-the application's decoder never runs on the background I/O thread.
+A background task watches the store and collects the undecoded entries. The thread that reads the
+view decodes the entries, so that the application's decoder never runs on the background I/O thread.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ LOGGER = logging.getLogger("shoal.node")
 #: Seconds between two checks that a view includes every acknowledged write.
 CONFIRM_INTERVAL: Final = 1.0
 
-#: Seconds without a successful check after which a view's `is_current` becomes false.
+#: A view's `is_current` becomes false this many seconds after the view was last confirmed to
+#: include every acknowledged write.
 STALE_AFTER: Final = 5.0
 
 _T = TypeVar("_T")
@@ -39,7 +40,8 @@ class Follower:
     """Watches the keys of a view during one `with` block.
 
     Attributes:
-        revision: The revision of the last change, or of the first load.
+        revision: The store revision of the last change to the watched keys, or of the initial read
+            if nothing has changed since.
         changed: A latch that is set at the next change or when the watch stops. Each change creates
             a new latch.
         stopped: A latch that is set to stop the background task.
@@ -63,7 +65,10 @@ class Follower:
         return not self.stopped.is_set and boot_time() - self._confirmed < STALE_AFTER
 
     def take_changes(self) -> tuple[dict[str, Entry | None], int]:
-        """Return the changes since the last call, and the revision after them."""
+        """Return the changes since the last call, and the revision of the last change.
+
+        The changes map each changed key to its new entry, or to None if the key was deleted.
+        """
         with self._guard:
             unread, self._unread = self._unread, {}
             return unread, self.revision
@@ -152,7 +157,7 @@ _RESET: Final = ""
 
 
 class Cache(Mapping[str, _T]):
-    """The decoded entries of a view, and the methods that never block."""
+    """Base class of the asyncio and blocking `View`: the decoded entries and all plain reads."""
 
     def __init__(self, store: Store, prefix: str, decode: Callable[[bytes], _T]) -> None:
         self._store = store
@@ -210,7 +215,7 @@ class Cache(Mapping[str, _T]):
         return follower
 
     def _next_change(self, after: int) -> Latch | None:
-        """Return the latch for the next change; None if the revision is already above `after`."""
+        """Return a latch that is set at the view's next change; None if `revision > after` now."""
         with self._guard:
             follower = self._refresh()
         # Read the latch first: a change increases the revision before it replaces the latch.
@@ -230,7 +235,7 @@ class Cache(Mapping[str, _T]):
             return self._snapshot, self._revision
 
     def snapshot(self) -> Mapping[str, _T]:
-        """Return an immutable copy at one revision, in key order.
+        """Return an immutable copy of the view's contents at one revision, in key order.
 
         The copy never contains only part of a transaction.
         """
@@ -238,7 +243,7 @@ class Cache(Mapping[str, _T]):
 
     @property
     def revision(self) -> int:
-        """The revision of the last change.
+        """The store revision of the last change to the view's keys.
 
         To wait for the next change without missing any, read `revision` before you read the data,
         and then pass that revision to `changed`.
@@ -277,15 +282,15 @@ class Cache(Mapping[str, _T]):
         return iter(self.snapshot())
 
     def keys(self) -> KeysView[str]:
-        """Return the keys of a snapshot."""
+        """Return the current keys, as `snapshot().keys()` does; later changes do not appear."""
         return self.snapshot().keys()
 
     def values(self) -> ValuesView[_T]:
-        """Return the values of a snapshot."""
+        """Return the current values, as `snapshot().values()` does; later changes do not appear."""
         return self.snapshot().values()
 
     def items(self) -> ItemsView[str, _T]:
-        """Return the items of a snapshot."""
+        """Return the current items, as `snapshot().items()` does; later changes do not appear."""
         return self.snapshot().items()
 
     def __repr__(self) -> str:

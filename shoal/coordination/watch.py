@@ -1,6 +1,6 @@
 """Watches, which deliver each change to a set of keys once and in order.
 
-A watch can resume on any server.
+If its server fails, a watch can resume on any other server.
 """
 
 from __future__ import annotations
@@ -96,7 +96,8 @@ class Watch(Feed[Event, Position | None]):
         Pass the revision as `after=` to resume the watch.
 
         A transaction can produce several events with the same revision. For a watch without
-        `after=`, the value is None until all events of the first revision have been returned.
+        `after=`, this property is None until the iterator has returned all events that have the
+        same revision as its first event.
         """
         return self._revision
 

@@ -42,7 +42,8 @@ class Watch(Items[Event]):
         Pass the revision as `after=` to resume the watch.
 
         A transaction can produce several events with the same revision. For a watch without
-        `after=`, the value is None until all events of the first revision have been returned.
+        `after=`, this property is None until the iterator has returned all events that have the
+        same revision as its first event.
         """
         return self._original.revision
 

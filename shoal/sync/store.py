@@ -27,8 +27,8 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Args:
             key: The key.
-            stale: Read from a single replica, which may be out of date. A server reads its own
-                replica. A stale read needs no quorum.
+            stale: Read from a single replica, which may be out of date. If this node is a server,
+                the node reads its own replica. A stale read needs no quorum.
         """
         return self._run(self._original.get(key, stale=stale))
 
@@ -131,8 +131,9 @@ class StoreMethods(BlockingWrapper[_Original]):
     def watch_all(self, prefix: str = "", *, after: int | None = None) -> Watch:
         """Watch all keys that begin with a prefix; see `watch`.
 
-        The current entries come first, in the order of their revisions. Every later change is
-        delivered once and in order, even if servers fail.
+        Unless `after` is given, the iterator first yields an event for each existing key, in the
+        order of the keys' `mod_revision`. Every later change is delivered once and in order, even
+        if servers fail.
         """
         return Watch(self, self._original.watch_all(prefix, after=after))
 
@@ -141,7 +142,7 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Args:
             command: The command.
-            actor: The accessor ID of the token whose permissions apply, if access control is
+            actor: The accessor ID of the ACL token whose permissions apply, if access control is
                 enabled.
         """
         return self._run(self._original.execute(command, actor=actor))
@@ -151,10 +152,10 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Args:
             command: The command.
-            stale: Read from a single replica, which may be out of date. A server reads its own
-                replica. If `stale` is false, the result includes every write that was acknowledged
-                before the call.
-            actor: The accessor ID of the token whose permissions apply, if access control is
+            stale: Read from a single replica, which may be out of date. If this node is a server,
+                the node reads its own replica. If `stale` is false, the result includes every write
+                that was acknowledged before the call.
+            actor: The accessor ID of the ACL token whose permissions apply, if access control is
                 enabled.
         """
         return self._run(self._original.read(command, stale=stale, actor=actor))
@@ -195,7 +196,7 @@ class StoreMethods(BlockingWrapper[_Original]):
         raises `LockLost`.
 
         Args:
-            name: The key that is locked.
+            name: The name of the lock, which is also the store key that is locked.
             ttl: Seconds after which the lock of a dead holder is freed; at least 1.
             value: The key's value while the lock is held. By default, an existing key keeps its
                 value. If the lock has to create the key, the default value is this node's name.
@@ -276,7 +277,8 @@ class StoreMethods(BlockingWrapper[_Original]):
         The mapping is fully loaded when the block is entered, and is updated in the background.
 
         Args:
-            prefix: The prefix. The mapping's keys include it.
+            prefix: The key prefix to mirror. The mapping's keys are full keys, including the
+                prefix.
             decode: A function that converts a value, such as `json.loads`. If the function raises
                 an exception, the view omits the key, logs the failure, and lists the key in its
                 `errors` attribute.
