@@ -34,12 +34,13 @@ LOGGER = logging.getLogger("shoal.etcd")
 #: The name of the file in the data directory that stores the gossip key.
 NAME: Final = "gossip.key"
 
-#: The size of a new key, and the valid key sizes in a response, in bytes. An operator may have
-#: installed a key of another size.
+#: `SIZE` is the size in bytes of a generated gossip key. `SIZES` lists the key sizes that a peer
+#: may report: 0 means that the peer has no key, and an operator may have installed a shorter key.
 SIZE: Final = 32
 SIZES: Final = (0, 16, 24, 32)
 
-#: The timeout of a key request, and the pause between two rounds of requests, in seconds.
+#: The timeout of one request for the gossip key, and the pause before all peers are queried again,
+#: in seconds.
 PATIENCE, PAUSE = 2.0, 0.2
 
 
@@ -93,7 +94,7 @@ async def agree_on_key(settings: Settings, own: socket.socket) -> bytes:
 
 
 async def _have_none(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:  # noqa: ARG001
-    """Respond that this server has no key yet."""
+    """Respond to a peer that this server has no gossip encryption key yet."""
     writer.write(b"\0")
     writer.close()
 
@@ -146,7 +147,7 @@ class KeyedNode(FrontendNode):
 
 
 class KeyDriver(Driver[Any]):
-    """The gossip driver, which also serves requests for the key.
+    """The gossip I/O driver, which also serves peers' requests for the gossip encryption key.
 
     A key request begins with a TLS handshake, which distinguishes it from gossip messages.
 
@@ -161,7 +162,7 @@ class KeyDriver(Driver[Any]):
         self._sessions: dict[int, TlsStream | None] = {}  # None for gossip
 
     def received(self, stream: int, data: bytes) -> None:
-        """Process the next bytes of a connection."""
+        """Process bytes received on the connection `stream`, as gossip or as a key request."""
         if stream not in self._sessions:
             certificates = self.certificates if data[0] == HELLO else None
             self._sessions[stream] = None if certificates is None else certificates.accepting()

@@ -26,7 +26,7 @@ class JwtOptions:
         private_key: The path of the signing key.
         public_key: The path of the matching public key or certificate; may be empty.
         ttl: A token's lifetime in seconds.
-        unknown: The names of the options that etcd does not define.
+        unknown: The names of the given `jwt` options that etcd does not define.
     """
 
     sign_method: str
@@ -37,7 +37,7 @@ class JwtOptions:
 
 
 def read_auth_token(text: str) -> JwtOptions | None:
-    """Return the options of `jwt`, or None for `simple`.
+    """Parse `--auth-token`; return the options for the token type `jwt`, or None for `simple`.
 
     Raises:
         ConfigurationError: The token type or an option is invalid.

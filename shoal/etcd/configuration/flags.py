@@ -1,8 +1,8 @@
 """Reads etcd's settings from flags (`--data-dir`), variables (`ETCD_DATA_DIR`) or a file.
 
 If a configuration file is given, flags and variables are ignored, as in etcd. Otherwise a flag
-takes precedence over a variable. An empty variable, or an empty value in the file, is treated as
-unset.
+takes precedence over an environment variable. An empty variable, or an empty value in the file, is
+treated as unset.
 """
 
 from __future__ import annotations
@@ -44,13 +44,13 @@ def read_settings(arguments: Sequence[str], environment: Mapping[str, str]) -> d
 
 
 def effective(given: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
-    """Split the given settings into the effective settings and the ignored settings.
+    """Split the given settings into those that the server applies and those that it ignores.
 
     Both dictionaries are keyed by flag name. The first holds each setting's value, and the second
     holds the reason why the setting is ignored.
 
     Raises:
-        ConfigurationError: A setting is unknown or rejected.
+        ConfigurationError: A setting is unknown, or enables a feature that Shoal does not support.
     """
     working, ignored = {}, {}
     for written, text in (_gates(given.get("feature-gates", "")) | dict(given)).items():
@@ -146,8 +146,9 @@ def _file(path: str) -> dict[str, str]:
     return {name: text for name, value in values.items() if (text := _text(name, value))}
 
 
-#: The two flag prefixes of each section in the configuration file. The second prefix is for keys
-#: that start with `allowed-`, and the first is for all other keys.
+#: For each nested section of the YAML configuration file, the two prefixes that turn the section's
+#: keys into flag names. The second prefix is for keys that start with `allowed-`, and the first is
+#: for all other keys.
 _SECTIONS: Final = {
     "client-transport-security": ("", "client-cert-"),
     "peer-transport-security": ("peer-", "peer-cert-"),
@@ -156,7 +157,7 @@ _SECTIONS: Final = {
 
 
 def _text(name: str, value: Any) -> str:
-    """Convert a value from the file to a flag's string form; return "" if it is unset."""
+    """Convert a YAML configuration value to a flag's string form; return "" for an empty value."""
     if value is None or value == {}:
         return ""
     if isinstance(value, float) and value.is_integer():  # Helm writes 8 GiB as 8.589934592e+09

@@ -23,7 +23,9 @@ class Retention:
 
 
 def read_retention(mode: str, text: str) -> Retention:
-    """Parse the two auto-compaction flags; in `periodic` mode, a plain number means hours.
+    """Parse `--auto-compaction-mode` (`mode`) and `--auto-compaction-retention` (`text`).
+
+    In `periodic` mode, a number without a unit means hours.
 
     Raises:
         ConfigurationError: A flag is invalid.

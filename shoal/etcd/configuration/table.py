@@ -29,7 +29,7 @@ class Setting:
     """One setting.
 
     Attributes:
-        name: The flag without its dashes.
+        name: The flag's name without the leading dashes.
         support: Whether the server applies, ignores or rejects the setting.
         note: For a supported setting, the difference from etcd. For any other setting, the reason
             why it is not supported.
@@ -45,9 +45,10 @@ class Setting:
 
 
 def _group(support: Support, note: str, entries: str) -> Iterator[Setting]:
-    """Parse entries of the forms `name`, `name=default`, `name?` and `name?=default`.
+    """Yield a `Setting` with `support` and `note` for each word in `entries`.
 
-    A question mark denotes a flag that may be given without a value.
+    Each word has the form `name`, `name=default`, `name?` or `name?=default`. A question mark
+    denotes a flag that may be given without a value.
     """
     for entry in entries.split():
         name, _, default = entry.partition("=")
@@ -197,7 +198,7 @@ FEATURE_GATES: Final = {
 
 _BETA_GATES: Final = ("TxnModeWriteWithSharedBuffer",)
 
-#: The gates that set a default for several other gates.
+#: Maps the feature gates `AllAlpha` and `AllBeta` to the gates whose default value they set.
 GATE_GROUPS: Final = {
     "AllAlpha": tuple(gate for gate in FEATURE_GATES if gate not in _BETA_GATES),
     "AllBeta": _BETA_GATES,

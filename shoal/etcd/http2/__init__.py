@@ -5,5 +5,5 @@
 
 The `h2` package is not used, for speed. With 64 clients, a server built on `h2` handled a third as
 many requests as this implementation, and grpcio's server handled a fifth as many. This
-implementation also lets the JSON gateway share the port.
+implementation also lets etcd's JSON gateway use the same port as gRPC.
 """

@@ -44,10 +44,11 @@ from shoal.etcd.http2.frames import (
 from shoal.etcd.http2.headers import HEADERS_SIZE_MAX, Header, HeaderReader, HeadersMalformed
 from shoal.etcd.http2.sending import FIRST_WINDOW, WINDOW_MAX, Sender, Stream
 
-#: The default number of concurrent streams of one client.
+#: The default maximum number of concurrent streams on one connection.
 STREAMS_MAX: Final = 10_000
 
-#: The default number of bytes that a client may send on a stream before its messages are read.
+#: The default flow-control window of a stream: the number of bytes that a client may send on the
+#: stream before the server has consumed the stream's messages.
 STREAM_WINDOW: Final = 4 << 20
 
 #: The connection's flow-control window in bytes; it is replenished when half is used.
@@ -80,22 +81,23 @@ class Owner(Protocol):
 
 
 class Connection:
-    """The server side of a connection, after the client's preface.
+    """The server side of an HTTP/2 connection, after the client's preface has been read.
 
     Args:
         owner: Receives the requests.
-        write: Sends bytes.
-        wake: Schedules a call of `sender.flush`, because there is data to send.
+        write: Writes bytes to the client's socket.
+        wake: Called when there is data to send. The function must schedule a call of
+            `sender.flush`.
         streams_max: Maximum number of concurrent streams.
         stream_window: The flow-control window of each stream in bytes. The window must be at least
             twice the size of the largest message.
 
     Attributes:
         sender: Sends responses, and tracks the requests in flight.
-        is_over: Whether the connection has to be closed.
+        is_over: Whether a GOAWAY frame has been queued, so that the caller must close the socket.
         pings: The number of pings that the client has sent.
-        defers_ping: Whether the acknowledgement of one ping is deferred until `acknowledge_ping` is
-            called.
+        defers_ping: If true, the client's next ping is not acknowledged until `acknowledge_ping` is
+            called or another ping arrives.
     """
 
     def __init__(
@@ -170,7 +172,7 @@ class Connection:
             stream.unconfirmed = 0
 
     def ping(self) -> None:
-        """Send a ping, which a live client acknowledges."""
+        """Send a PING frame to check that the client is still alive."""
         self.sender.put(frame(PING, 0, 0, bytes(8)))
 
     def acknowledge_ping(self) -> None:
@@ -181,7 +183,7 @@ class Connection:
             self._deferred_ping = None
 
     def reset(self, stream: Stream, code: Error) -> None:
-        """Reset a stream immediately."""
+        """Close a stream with an RST_STREAM frame, and discard the stream's unsent data."""
         if stream.id in self.sender.streams:
             self.sender.forget(stream)
             self.sender.put(number_frame(RST_STREAM, stream.id, code))

@@ -30,14 +30,15 @@ HAS_PRIORITY: Final = 0x20
 #: The SETTINGS parameters that the server sends or obeys.
 HEADER_TABLE_SIZE, MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE = 1, 3, 4
 
-#: A frame header: the length (its high byte, then the other two), type, flags and stream ID.
+#: The layout of a frame header: the 24-bit payload length (as a high byte and a 16-bit low part),
+#: the type, the flags and the stream ID.
 HEAD: Final = Struct(">BHBBI")
 NUMBER: Final = Struct(">I")
 SETTING: Final = Struct(">HI")
 
 
 class Error(IntEnum):
-    """Codes of RST_STREAM and GOAWAY."""
+    """The HTTP/2 error codes that RST_STREAM and GOAWAY frames carry."""
 
     NO_ERROR = 0x0
     PROTOCOL_ERROR = 0x1
@@ -50,7 +51,7 @@ class Error(IntEnum):
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
-    """Return a frame.
+    """Encode an HTTP/2 frame of type `kind` for the stream ID `stream`.
 
     >>> frame(PING, ACK, 0, bytes(8))[:HEAD_SIZE].hex()
     '000008060100000000'

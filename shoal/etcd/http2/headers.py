@@ -1,8 +1,9 @@
 """HPACK header blocks: decodes request headers, and encodes the server's few response headers.
 
-Most requests repeat the previous request's headers, except for the deadline. Decoded blocks
-are therefore cached. Other blocks are decoded here, five times as fast as with PyPI's
-`hpack`, which is used only for Huffman codes. The encoder does not use HPACK's dynamic table.
+Most requests repeat the previous request's headers, except for the deadline. Decoded blocks are
+therefore cached. This module decodes uncached blocks itself, five times as fast as the `hpack`
+package does. `hpack` provides only Huffman decoding and the static table. The encoder does not use
+HPACK's dynamic table.
 
 Source: RFC 7541.
 """
@@ -17,7 +18,7 @@ from hpack.table import HeaderTable
 
 Header: TypeAlias = tuple[bytes, bytes]
 
-#: The maximum size of a connection's dynamic table in bytes, as RFC 7541 calculates it.
+#: The maximum size of a connection's HPACK dynamic table in bytes, as RFC 7541 calculates it.
 TABLE_SIZE: Final = 4096
 
 #: The maximum total size of one request's header names and values, in bytes.

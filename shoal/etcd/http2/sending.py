@@ -24,7 +24,7 @@ from shoal.etcd.http2.frames import (
     number_frame,
 )
 
-#: The largest window that a client may open, in bytes.
+#: The largest flow-control window that a client may grant, in bytes.
 WINDOW_MAX: Final = 2**31 - 1
 
 #: The size in bytes of the client's flow-control windows, until the client changes them.
@@ -39,10 +39,10 @@ class Stream:
 
     Attributes:
         id: The stream ID.
-        call: The connection owner's state for this stream.
+        call: Arbitrary state that the connection's `Owner` attaches to this stream.
         has_ended: Whether the client has finished sending.
-        unconfirmed: Bytes received but not yet returned to the client's flow-control
-            window.
+        unconfirmed: The number of bytes received on this stream for which the server has not yet
+            sent a WINDOW_UPDATE.
         window: Bytes that the client can still accept on this stream.
         waiting: Queued parts of the response, possibly followed by the trailers.
         drained: Called when `waiting` becomes empty.
@@ -64,14 +64,15 @@ class Sender:
     """Sends frames, and queues the data that cannot be sent yet.
 
     Args:
-        write: Sends bytes.
-        wake: Schedules a call of `flush`, because there is data to send.
+        write: Writes bytes to the client's socket.
+        wake: Called when there is data to send. The function must schedule a call of `flush`.
 
     Attributes:
         window: Bytes that the client can still accept on the connection.
         has_room: Whether the socket's send buffer has room for more data.
-        streams: The requests in flight.
-        has_responded: Set whenever a part of a response is sent; the owner resets the flag.
+        streams: The open streams, by stream ID.
+        has_responded: Set to True whenever a part of a response is sent. Only the caller resets the
+            flag to False.
     """
 
     def __init__(self, write: Callable[[bytes], None], wake: Callable[[], None]) -> None:
@@ -87,17 +88,17 @@ class Sender:
         self._turns: dict[int, Stream] = {}
 
     def put(self, data: bytes) -> None:
-        """Send a frame that is not subject to flow control."""
+        """Queue an encoded frame for the next `flush`, without applying flow control."""
         if not self._out:
             self._wake()
         self._out.append(data)
 
     def shrink_header_table(self) -> None:
-        """Announce a dynamic table size of 0 in the next header block (RFC 7541, 4.2)."""
+        """Announce an HPACK dynamic table size of 0 in the next header block (RFC 7541, 4.2)."""
         self._table_update = b"\x20"
 
     def flush(self) -> None:
-        """Send as much queued data as the windows and the socket allow."""
+        """Send as much queued data as the flow-control windows and the socket's buffer allow."""
         if not self._turns:  # the common case
             if self._out:
                 out, self._out = self._out, []
@@ -147,14 +148,14 @@ class Sender:
             self._finish(stream, trailer)
 
     def take_turns(self, stream: Stream) -> None:
-        """Schedule a stream for sending, if it has queued data and an open window."""
+        """Add a stream to the round-robin schedule if it has queued data and window space."""
         if stream.waiting and stream.window > 0:
             if not self._turns:
                 self._wake()
             self._turns[stream.id] = stream
 
     def forget(self, stream: Stream) -> None:
-        """Stop sending on a stream."""
+        """Remove a stream from the open streams, so that its queued data is never sent."""
         self.streams.pop(stream.id, None)
         self._turns.pop(stream.id, None)
 

@@ -17,7 +17,7 @@ _NAMES: Final = {
 
 
 def classes_of(path: str) -> tuple[MessageClass, MessageClass]:
-    """Return the classes of a method's requests and responses.
+    """Return the request and response protobuf classes of the gRPC method at `path`.
 
     >>> [each.__name__ for each in classes_of("/etcdserverpb.Auth/UserAdd")]
     ['AuthUserAddRequest', 'AuthUserAddResponse']

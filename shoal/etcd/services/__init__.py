@@ -1,1 +1,1 @@
-"""The services of etcd's v3 API, each implemented as methods for `shoal.etcd.web.calls`."""
+"""The gRPC services of etcd's v3 API, whose handlers `shoal.etcd.web.calls` invokes."""

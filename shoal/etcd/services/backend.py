@@ -38,18 +38,19 @@ QUOTA: Final = 2 << 30
 #: Seconds between checks of the database size against the quota.
 QUOTA_INTERVAL: Final = 0.5
 
-#: Bytes by which the database is assumed to grow at most between two periodic checks. A write
-#: computes the exact size only if the last known size is within this distance of the quota.
+#: The assumed maximum growth of the database between two periodic quota checks, in bytes. Before a
+#: write, the server computes the exact database size only if the size at the last check was within
+#: this many bytes of the quota.
 QUOTA_MARGIN: Final = 256 << 20
 
-#: Requests that are rejected when the quota is exceeded.
+#: The methods that can grow the database, and so are rejected when the storage quota is exceeded.
 _GROWING: Final = ("Put", "Txn", "LeaseGrant", f"{LARGE}Put", f"{LARGE}Txn")
 
 _HEADER_TAG: Final = b"\x0a"
 
 
 class EtcdNode(KeyedNode):
-    """The node of an etcd server."""
+    """The Shoal node inside an etcd-compatible server, which replicates an `EtcdReplica`."""
 
     replica = EtcdReplica
     copy: EtcdReplica
@@ -114,7 +115,7 @@ class Backend:
 
     @property
     def users(self) -> Users:
-        """The users, according to the local replica."""
+        """The etcd users, roles and authentication status, according to the local replica."""
         return self.copy.state.users
 
     def header(self, revision: int | None = None) -> Any:
@@ -141,10 +142,10 @@ class Backend:
         return lambda message, caller: self.change(name, message, caller)
 
     def administering(self, name: str) -> Respond:
-        """Return a handler that replicates each request and waits until this server applies it.
+        """Return a handler for the method `name` that replicates each request through the log.
 
-        If the wait fails, the handler still returns the response, because the request has
-        succeeded.
+        Before responding, the handler waits until this server has applied the request. If that wait
+        times out, the handler still returns the response, because the request has succeeded.
         """
 
         async def respond(message: bytes, caller: Caller) -> bytes:
@@ -178,7 +179,7 @@ class Backend:
         return self.node.begin_change(request, self._answer)
 
     async def _change_beyond(self, request: bytes) -> bytes:
-        """Raise the NOSPACE alarm on all servers, then run a request that exceeds the quota.
+        """Raise the cluster-wide NOSPACE alarm, then replicate a request that exceeds the quota.
 
         The alarm makes the servers reject the request.
         """
@@ -232,8 +233,8 @@ class Backend:
         """Wait until the local replica has applied every write that this server acknowledged.
 
         A follower relays the leader's response to the client before applying the entry itself. If
-        the follower is partitioned between those two steps, it stops waiting after an election
-        timeout, and serves its stale replica.
+        the follower is partitioned from the leader between those two steps, this method returns
+        after an election timeout, and the follower serves reads from its stale replica.
         """
         if (wanted := self._acknowledged) > self.etcd.revision:
             try:
@@ -243,12 +244,15 @@ class Backend:
                 self._acknowledged = 0
 
     async def do(self, method: str, caller: Caller, **fields: Any) -> Any:
-        """Run a write request on behalf of a client; return the response."""
+        """Replicate a `method` request built from `fields`, with the permissions of `caller`.
+
+        Return the parsed response message.
+        """
         request, response = classes_of(f"/{method}")
         return response.FromString(await self.change(method, encoded(request(**fields)), caller))
 
     async def ask(self, method: str, request: Any, caller: Caller) -> Any:
-        """Run a read request on behalf of a client; return the response."""
+        """Run a linearizable read with the permissions of `caller`; return the parsed response."""
         _, response = classes_of(f"/{method}")
         return response.FromString(await self.read(method, encoded(request), caller))
 
@@ -267,7 +271,10 @@ class Backend:
             raise EtcdError(Code.UNAVAILABLE, "etcdserver: request timed out") from error
 
     def _answer(self, outcome: Outcome) -> bytes:
-        """Return the message for the client: this server's header, then the response."""
+        """Return the encoded response for `outcome`, with this server's `ResponseHeader` added.
+
+        Raise `EtcdError` if `outcome` is an error.
+        """
         if isinstance(outcome, StoreRefused):
             raise EtcdError(Code.INVALID_ARGUMENT, f"etcdserver: {outcome}") from outcome
         if isinstance(outcome, ShoalError):
@@ -303,11 +310,11 @@ def parsed(kind: MessageClass, message: bytes) -> Any:
 
 
 def encoded(message: Any) -> bytes:
-    """Return the bytes of a response."""
+    """Serialize a protobuf message."""
     data: bytes = message.SerializeToString()
     return data
 
 
 def number_of(text: str) -> int:
-    """Derive a server's etcd member ID from its Raft ID."""
+    """Derive a 64-bit etcd member ID by hashing `text`, such as a server's Raft ID."""
     return int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), "big")

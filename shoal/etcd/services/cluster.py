@@ -24,21 +24,25 @@ from shoal.etcd.web.calls import Caller, Method
 
 LOGGER = logging.getLogger("shoal.etcd")
 
-#: Seconds between two checks for dead servers that were removed.
+#: Seconds between two rounds of `Cluster.reconcile`, which replicates the servers' attributes and
+#: demotes dead servers that an operator has removed.
 REMOVAL = 1.0
 
 #: The timeout for a promoted learner to become a voter, and the polling interval, in seconds.
 PROMOTION, PAUSE = 3.0, 0.05
 
-#: The fraction of the leader's log that a learner needs for promotion, as in etcd.
+#: The fraction of the leader's log that a learner must have replicated before it can be promoted,
+#: as in etcd.
 IN_SYNC = 0.9
 _NOT_IN_SYNC = "can only promote a learner member which is in sync with leader"
 
-#: The tags in which servers announce their URLs, separated by commas.
+#: The names of the gossip tags in which a server announces its client URLs and its peer URLs. Each
+#: tag's value is a comma-separated list.
 CLIENT_TAG, PEER_TAG = "client", "peer"
 
-#: The feature levels that all servers need for two features. `LARGE_REQUESTS` allows requests that
-#: exceed etcd's default limits, and `WEB_TOKENS` allows JSON Web Tokens.
+#: Feature levels, which are version numbers that servers announce. A feature is enabled only once
+#: all servers have reached its level. `LARGE_REQUESTS` allows requests that exceed etcd's default
+#: limits, and `WEB_TOKENS` allows JSON Web Tokens.
 LARGE_REQUESTS, WEB_TOKENS = 1, 2
 
 #: The gossip tag that contains a server's feature level, and the level of this release. A server
@@ -57,7 +61,8 @@ class Server:
         client_urls: The URLs at which the server serves clients.
         peer_urls: The URLs at which other servers reach it.
         is_learner: Whether the server is a non-voter until an operator promotes it.
-        level: The server's feature level; see `LEVEL`.
+        level: The server's feature level, a number that increases with each release that adds a
+            feature that all servers must support.
     """
 
     id: int
@@ -81,7 +86,7 @@ class Server:
 
 
 def _gossiped(backend: Backend) -> dict[str, Attributes]:
-    """Return the attributes that servers announce through gossip, by Raft ID."""
+    """Return the name, URLs and feature level that each server gossips, by Raft ID."""
     machine = backend.node.machine
     tags = {member.name: member.tags for member in machine.events.members}
     found = {}
@@ -93,7 +98,7 @@ def _gossiped(backend: Backend) -> dict[str, Attributes]:
 
 
 def is_upgraded(backend: Backend, level: int) -> bool:
-    """Return whether all servers have at least the given feature level."""
+    """Return whether all servers run a release that supports the feature level `level`."""
     return all(server.level >= level for server in servers(backend))
 
 
@@ -178,7 +183,8 @@ class Cluster:
     async def member_add(self, message: bytes, caller: Caller) -> bytes:
         """Reserve a member ID for a new server, which becomes a voter once it has caught up.
 
-        A learner does not become a voter until it is promoted.
+        A server that is added with `isLearner` does not become a voter until an operator promotes
+        it.
         """
         request = parsed(pb.MemberAddRequest, message)
         urls = list(request.peerURLs)
@@ -213,8 +219,8 @@ class Cluster:
     async def reconcile(self) -> None:
         """Reconcile the membership periodically, until cancelled.
 
-        Each round replicates the servers' attributes. The leader also demotes dead servers that an
-        operator has removed.
+        Each round writes the names, URLs and feature levels that servers announce through gossip to
+        the replicated state. The leader also demotes dead servers that an operator has removed.
         """
         while True:
             await asyncio.sleep(REMOVAL)
@@ -255,10 +261,11 @@ class Cluster:
     # --- internals
 
     async def _publish(self, *, only_own: bool = False) -> None:
-        """Replicate the attributes that servers announce through gossip.
+        """Write the servers' gossiped attributes (name, URLs, feature level) to the Raft log.
 
         This server's attributes are replicated if they have changed. Unless `only_own` is true,
-        another server's attributes are replicated if the state has none for that server.
+        another server's attributes are replicated if the replicated state has no attributes for
+        that server.
         """
         backend, gossiped = self._backend, _gossiped(self._backend)
         for server in servers(backend):

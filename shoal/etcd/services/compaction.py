@@ -18,13 +18,15 @@ from shoal.etcd.web.calls import Caller
 #: Seconds between compactions in `revision` mode.
 INTERVAL: Final = 300.0
 
-#: The maximum interval between periodic compactions in seconds, and the number of steps into which
-#: the retention time is divided.
+#: In `periodic` mode, compaction runs every `min(retention, INTERVAL_MAX) / PARTS` seconds.
 INTERVAL_MAX, PARTS = 3600.0, 10
 
 
 async def compact_always(backend: Backend, retention: Retention) -> None:
-    """Compact periodically, until cancelled."""
+    """Periodically compact the key history while this server is the leader, until cancelled.
+
+    Return immediately if `retention` retains all history.
+    """
     if retention.seconds:
         pause = min(retention.seconds, INTERVAL_MAX) / PARTS
     elif retention.revisions:

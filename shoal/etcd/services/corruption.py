@@ -1,6 +1,7 @@
 """Checksums of all keys, and the periodic comparison that raises the alarm CORRUPT.
 
-The leader publishes its checksum in the log. A server whose checksum differs raises the alarm.
+The leader writes the checksum of its keys at one revision to the Raft log. A server that computes a
+different checksum for that revision raises the alarm.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from shoal.etcd.web.calls import Caller
 
 LOGGER = logging.getLogger("shoal.etcd")
 
-#: Seconds between two checks for a new checksum.
+#: Seconds between two checks of whether the leader has published a new checksum.
 POLL_INTERVAL: Final = 1.0
 
 _SERVER: Final = Caller({}, is_server=True)
@@ -45,7 +46,11 @@ async def checksum(backend: Backend, revision: int) -> int:
 
 
 async def publish_checksums(backend: Backend) -> None:
-    """On the leader, publish a checksum at the configured interval, until cancelled."""
+    """While this server is the leader, periodically replicate a checksum of all keys.
+
+    The interval is `settings.corrupt_check_time`. The coroutine runs until it is cancelled, or
+    returns immediately if the interval is 0.
+    """
     while interval := backend.settings.corrupt_check_time:
         await asyncio.sleep(interval)
         if backend.node.leads:
@@ -57,7 +62,10 @@ async def publish_checksums(backend: Backend) -> None:
 
 
 async def verify_checksums(backend: Backend) -> None:
-    """Compare each published checksum with this server's keys, until cancelled."""
+    """Compare each checksum from the leader with the checksum of this server's keys.
+
+    A mismatch raises the CORRUPT alarm. The coroutine runs until it is cancelled.
+    """
     verified = None
     while True:
         await asyncio.sleep(POLL_INTERVAL)

@@ -19,7 +19,8 @@ from shoal.etcd.state.state import CORRUPT
 from shoal.etcd.state.users import refused
 from shoal.etcd.web.calls import Caller, Exchange, Method, Respond
 
-#: The maximum number of in-flight renewals per stream. Concurrent renewals share log fsyncs.
+#: The maximum number of lease renewals in flight on one `LeaseKeepAlive` stream. Concurrent
+#: renewals share log fsyncs.
 RENEWALS_MAX: Final = 4096
 
 
@@ -145,7 +146,7 @@ class Keys:
 
 
 def _operations(txn: Any) -> int:
-    """Return the size of a transaction as `--max-txn-ops` counts it."""
+    """Return the number of operations in a transaction, as `--max-txn-ops` counts them."""
     nested = [op.request_txn for op in (*txn.success, *txn.failure) if op.HasField("request_txn")]
     own = max(len(txn.compare), len(txn.success), len(txn.failure))
     return own + max(map(_operations, nested), default=0)

@@ -1,8 +1,9 @@
-"""Reads of many keys, which are encoded in slices so that the server keeps sending heartbeats.
+"""Reads of many keys, which yield to the event loop so that Raft heartbeats are not delayed.
 
 The replica first runs the request with `count_only`, which checks the request and the user's
-permissions. A read in key order then selects its records in pages, all at the same revision. A read
-in any other order selects its records in one step.
+permissions. A read in ascending key order then usually selects its key-value records in pages, all
+at the same revision. A read in any other order selects its records in one step. In both cases, the
+records are encoded in small batches.
 """
 
 from __future__ import annotations
@@ -25,20 +26,22 @@ from shoal.etcd.services.backend import Backend, encoded
 from shoal.etcd.state.records import encode_records, field, varint
 from shoal.etcd.web.calls import Caller
 
-#: A read of more than this number of keys is handled as a large read.
+#: A range read of more than this number of keys is done in steps that yield to the event loop.
 KEYS_MAX: Final = 2000
 
-#: The number of records per slice, and the seconds of work before yielding to the event loop.
+#: The number of key-value records that are processed as one batch, and the seconds of uninterrupted
+#: work after which a large read yields to the event loop.
 SLICE, PAUSE_AFTER = 50, 0.005
 
-#: The number of current keys in the range of one page.
+#: The size of one page of a large read. Each page's key range contains this many keys at the
+#: current revision; at an earlier revision, the range may contain more or fewer keys.
 PAGE: Final = 2000
 
 _RESPONSES, _RESPONSE_RANGE, _COUNT = b"\x1a", b"\x0a", b"\x20"
 
 
 def is_large(backend: Backend, request: Any) -> bool:
-    """Return whether a `RangeRequest` may read many keys."""
+    """Return whether a `RangeRequest` may read more than `KEYS_MAX` keys."""
     if not request.range_end or request.count_only:
         return False
     has_low_limit = 0 < request.limit <= KEYS_MAX
@@ -59,7 +62,7 @@ def _is_past(backend: Backend, request: Any) -> bool:
 
 
 async def slices(records: Sequence[Record]) -> AsyncIterator[Sequence[Record]]:
-    """Yield records in slices, and let other tasks run in between."""
+    """Yield `records` in batches of `SLICE`, and periodically let other tasks run."""
     began = perf_counter()
     for start in range(0, len(records), SLICE):
         yield records[start : start + SLICE]
@@ -69,7 +72,7 @@ async def slices(records: Sequence[Record]) -> AsyncIterator[Sequence[Record]]:
 
 
 async def read_range(backend: Backend, request: Any, caller: Caller) -> bytes:
-    """Return the response to a `RangeRequest`, reading and encoding the keys in slices."""
+    """Return the response to a `RangeRequest`, letting other tasks run during the read."""
     await (backend.until_acknowledged() if request.serializable else backend.catch_up())
     try:
         return await _read_range(backend, deepcopy(request), caller, in_pages=True)
@@ -112,7 +115,7 @@ async def _read_txn(
 
 
 async def pages(backend: Backend, request: RangeRequest) -> AsyncIterator[RangeOk]:
-    """Yield the parts of a range in key order, and let other tasks run in between.
+    """Read a key range page by page in key order, and let other tasks run between the pages.
 
     The request must have a revision and a non-empty range, and no limit.
 
@@ -131,11 +134,14 @@ async def pages(backend: Backend, request: RangeRequest) -> AsyncIterator[RangeO
 
 
 class _Deferred:
-    """The keys of a range, which are read after a count-only request has been checked.
+    """The second step of a large range read, which selects and encodes the key-value pairs.
+
+    The first step runs the same request with `count_only`, to validate the request and the user's
+    permissions.
 
     Args:
         backend: This server's access to the cluster state.
-        request: The range, with a revision if `in_pages` is true.
+        request: The range request, which must specify a revision if `in_pages` is true.
         in_pages: Whether to select the records in pages instead of in one step.
     """
 
@@ -147,13 +153,21 @@ class _Deferred:
         self._found: RangeOk | None = None
 
     def begin(self) -> _Deferred:
-        """Select the records that are not read in pages; call this before yielding to the loop."""
+        """Select all records now, unless they are read in pages; return `self`.
+
+        Call this method before yielding to the event loop, so that the records come from the same
+        revision as the count-only response.
+        """
         if not self._in_pages:
             self._found = self._backend.etcd.select(self._request)
         return self
 
     async def encode(self) -> bytes:
-        """Return the `RangeResponse` fields that a count-only response lacks or must replace."""
+        """Return the encoded `RangeResponse` fields to append to the count-only response.
+
+        The fields are `kvs`, `more` and, for a read in pages, a `count` that overrides the earlier
+        value.
+        """
         records: list[Record] = []
         if self._found is None:
             limit, count = self._request.limit, 0
@@ -173,7 +187,7 @@ class _Deferred:
 def _defer(backend: Backend, request: Any, *, in_pages: bool) -> _Deferred | None:
     """Change a range request to `count_only` if its keys can be read separately.
 
-    Return None if the request is unchanged.
+    Return the `_Deferred` that reads the keys, or None if `request` was left unchanged.
     """
     wanted = translation.range_request(request)
     if wanted.count_only or sorts_first_keys_only(wanted):

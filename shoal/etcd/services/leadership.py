@@ -19,7 +19,8 @@ from shoal.etcd.services.backend import Backend, parsed
 from shoal.etcd.state.users import refused
 from shoal.etcd.web.calls import Caller, Exchange, Method
 
-#: The number of election timeouts without a leader after which streams are closed.
+#: The number of election timeouts without a leader after which the server closes the gRPC streams
+#: that require a leader.
 LEADERLESS: Final = 3
 
 #: The path suffixes of the methods that a learner always serves.
@@ -29,7 +30,8 @@ _FOR_LEARNERS: Final = ("/Status", "/Snapshot")
 class LeaderGuard:
     """Rejects calls that need a leader while there is none, and most calls to a learner.
 
-    Open streams that require a leader are closed if the leader stays missing.
+    Open streams that require a leader are closed after `LEADERLESS` election timeouts without a
+    leader.
 
     Args:
         backend: This server's access to the cluster state.
@@ -40,7 +42,11 @@ class LeaderGuard:
         self._streams: set[asyncio.Timeout] = set()
 
     def guarded(self, method: Method) -> Method:
-        """Wrap a method with the leader and learner checks."""
+        """Wrap a gRPC method so that it rejects calls that this server should not serve.
+
+        A call with the metadata `hasleader` is rejected while no leader is known. A learner rejects
+        the calls that etcd does not support on learners.
+        """
         respond, stream, backend = method.respond, method.stream, self._backend
         is_for_learners = method.path.startswith("/grpc.") or method.path.endswith(_FOR_LEARNERS)
 
@@ -77,7 +83,7 @@ class LeaderGuard:
         return Method(method.path, guarded_respond)
 
     async def monitor(self) -> None:
-        """Monitor the leader, until cancelled.
+        """Check once per election timeout whether a leader is known, until cancelled.
 
         After `LEADERLESS` election timeouts without a leader, close the streams that require a
         leader.

@@ -117,7 +117,7 @@ class Maintenance:
         return encoded(pb.MoveLeaderResponse(header=self._backend.header()))
 
     async def snapshot(self, call: Exchange) -> None:
-        """Stream the state in the format of etcd's database file, followed by its checksum."""
+        """Stream the replica's state as an etcd database file, followed by the file's SHA-256."""
         self._backend.users.check_root(self._backend.user(call.caller))
         async for _ in call.messages():
             with TemporaryFile() as file:

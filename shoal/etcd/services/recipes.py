@@ -2,8 +2,8 @@
 
 Each contender writes a key whose prefix is the name of the lock or election. The key is attached to
 the contender's lease. The owner of the oldest key holds the lock or is the leader. Every other
-contender waits for the deletion of the preceding key. Clients that implement the same recipe
-themselves, such as `etcdctl lock`, therefore interoperate.
+contender waits for the deletion of the key that was created just before its own key. Clients that
+implement the same recipe themselves, such as `etcdctl lock`, therefore interoperate.
 
 Source: etcd client/v3/concurrency, server/etcdserver/api/{v3lock,v3election}.
 """
@@ -50,7 +50,7 @@ class Recipes:
         yield Method("/v3electionpb.Election/Resign", self.resign)
 
     async def lock(self, message: bytes, caller: Caller) -> bytes:
-        """Return once the client holds a lock."""
+        """Serve `Lock`: wait until the client holds the lock, and return the client's key."""
         request = parsed(pb.LockRequest, message)
         own = await self._stand_in_line(request.name, request.lease, b"", caller)
         return encoded(pb.LockResponse(header=self._backend.header(), key=own.key))
@@ -61,7 +61,7 @@ class Recipes:
         return encoded(pb.UnlockResponse(header=self._backend.header()))
 
     async def campaign(self, message: bytes, caller: Caller) -> bytes:
-        """Return once the client is the leader of an election."""
+        """Serve `Campaign`: wait until the client is the election's leader, and then respond."""
         request = parsed(pb.CampaignRequest, message)
         own = await self._stand_in_line(request.name, request.lease, request.value, caller)
         leader = pb.LeaderKey(
@@ -70,7 +70,7 @@ class Recipes:
         return encoded(pb.CampaignResponse(header=self._backend.header(), leader=leader))
 
     async def proclaim(self, message: bytes, caller: Caller) -> bytes:
-        """Update the leader's value without a new election."""
+        """Serve `Proclaim`: update the election leader's value without a new election."""
         request = parsed(pb.ProclaimRequest, message)
         leader = _leader_in(request)
         put = pb.PutRequest(key=leader.key, value=request.value, lease=leader.lease)
@@ -80,21 +80,24 @@ class Recipes:
         return encoded(pb.ProclaimResponse(header=self._backend.header()))
 
     async def leader(self, message: bytes, caller: Caller) -> bytes:
-        """Return the leader's key."""
+        """Serve `Leader`: return the key and value of the named election's current leader."""
         found = await self._first(parsed(pb.LeaderRequest, message).name, caller)
         if found is None:
             raise EtcdError(Code.UNKNOWN, "election: no leader")
         return encoded(pb.LeaderResponse(header=self._backend.header(), kv=found))
 
     async def observe(self, call: Exchange) -> None:
-        """Stream the leader's key, initially and whenever the key or its value changes."""
+        """Serve `Observe`: stream the election leader's key and value, now and on each change."""
         async for message in call.messages():
             name = parsed(pb.LeaderRequest, message).name
             while True:
                 await self._observe_term(name, call)
 
     async def _observe_term(self, name: bytes, call: Exchange) -> None:
-        """Wait until there is a leader, then send each value that this leader proclaims."""
+        """Wait until the election `name` has a leader, then send each of that leader's values.
+
+        Return when that leader's key is deleted or the watch is cancelled.
+        """
         backend, (start, end) = self._backend, _below(name)
         request = pb.RangeRequest(
             key=start, range_end=end, limit=1, sort_order="ASCEND", **_CREATED
@@ -165,7 +168,7 @@ class Recipes:
         raise EtcdError(Code.UNKNOWN, "mutex: session is expired")
 
     async def _first(self, name: bytes, caller: Caller, *, is_exact: bool = False) -> Any:
-        """Return the oldest key under the prefix `name/`, or None if no key matches.
+        """Return the `KeyValue` of the oldest key under `name/`, or None if no key matches.
 
         With `is_exact`, look up the key `name` instead.
         """
