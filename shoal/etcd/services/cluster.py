@@ -176,8 +176,10 @@ class Cluster:
                 backend.node.name,
             )
         elif state.learners and raft_id not in backend.node.raft.configuration.voters:
-            text = "%s: this server is not a voter yet; if it was added as a learner, "
-            "check that it was added with the peer URLs %s"
+            text = (
+                "%s: this server is not a voter yet; if it was added as a learner, "
+                "check that it was added with the peer URLs %s"
+            )
             LOGGER.warning(text, backend.node.name, ",".join(urls))
 
     async def member_add(self, message: bytes, caller: Caller) -> bytes:
