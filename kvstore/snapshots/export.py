@@ -29,10 +29,10 @@ canonical order, so two replicas at the same index export the same rows.
                   empty unless `Config.history_age` is set
     "changes"     (revision, key, new, old, cause, link), by sequence, without gaps, from the first
                   change above the floor. `new` is an "entries" row, or None for a deletion. `old`
-                  is None if the key was absent. Otherwise `old` is the sequence number of the
-                  replaced entry if that entry's change is in this section, and an "entries" row if
-                  it is not. For a creation, `link` is the sequence number of the key's previous
-                  deletion; otherwise `link` is -1.
+                  is None if the key was absent. If this section contains the change that wrote the
+                  replaced entry, `old` is that change's sequence number. In all other cases, `old`
+                  is the replaced entry as an "entries" row. For a creation, `link` is the sequence
+                  number of the key's previous deletion; otherwise `link` is -1.
 
 Rows consist of str, bytes, int, None and tuples (except for policies, roles and tokens).
 `View.header` is a flat dict of str to int, str, bool or None. The header contains the names in

@@ -55,8 +55,8 @@ def read_canonical_entries(pieces: Iterable[bytes]) -> dict[bytes, Node]:
     """Decode the push/pull entries in `pieces` that have the canonical layout.
 
     Each piece is an entry without `NODE_STATE_PREFIX`. The result maps each decoded piece to its
-    member record, and omits all other pieces. Each record's encoded alive message is stored in
-    `Node.wire`, because the alive message of a new member will be gossiped.
+    member record, and omits all other pieces. Each record's encoded alive message is cached in
+    `Node.wire`, so that gossiping a newly discovered member does not encode the message again.
     """
     nodes = {}
     for rest in pieces:

@@ -275,9 +275,10 @@ class Network:
         heappush(self._queue, (time, self._count, action, name, what, args))
 
     def send(self, source: str, to: str, method: str, args: tuple[Any, ...]) -> None:
-        """Send a packet from `source` to `to`; on arrival, call `to`'s input `method` with `args`.
+        """Send a packet from the host `source` to the host `to`.
 
-        The packet may be lost or duplicated.
+        When the packet arrives, the method named `method` of the recipient's state machine is
+        called with `args`. The packet may be lost or duplicated.
         """
         copies = 1
         if self._faulty:
