@@ -78,8 +78,8 @@ _WORKS: Final = {
         "the minimum time between a client's pings is enforced only if you set this flag"
     ): "grpc-keepalive-min-time=0s",
     (
-        "the server rejects a `member remove` that would leave no quorum; `member add` needs no "
-        "check, because a new member votes only after it has caught up"
+        "the server rejects a `member remove` if too few live voters would remain for a quorum; "
+        "`member add` needs no check, because a new member votes only after it has caught up"
     ): "strict-reconfig-check?=true",
     "these settings apply only to client connections; TLS between servers is always version 1.3": (
         "cipher-suites tls-min-version=TLS1.2 tls-max-version"
@@ -89,12 +89,12 @@ _WORKS: Final = {
         "the server does not start if `priv-key` is missing"
     ): "auth-token=simple",
     (
-        "the servers compare a checksum of all keys at the shorter of the enabled intervals, and "
-        "a mismatch raises the alarm CORRUPT"
+        "both of etcd's checks enable one periodic comparison of the servers' key-value checksums; "
+        "if both are enabled, the shorter interval applies; a mismatch raises the CORRUPT alarm"
     ): "corrupt-check-time=0s compact-hash-check-enabled?=false compact-hash-check-time=1m",
     (
-        "each feature gate of etcd 3.6 is treated like the flag that the gate replaces; "
-        "`AllAlpha` and `AllBeta` set the gates that are not listed"
+        "each feature gate of etcd 3.6 is treated like the flag that the gate replaces; `AllAlpha` "
+        "and `AllBeta` apply to the alpha and beta gates that you do not set individually"
     ): "feature-gates",
 }
 
@@ -119,13 +119,14 @@ _NO_EFFECT: Final = {
     ),
     "the server always syncs the Raft log to disk": "unsafe-no-fsync?",
     (
-        "elections always use pre-vote, and their timing at startup cannot be changed"
+        "elections always use pre-vote, and the delay before the first election is not separately "
+        "configurable"
     ): "pre-vote? initial-election-tick-advance?",
     "connections between servers have fixed timeouts": "raft-read-timeout raft-write-timeout",
     "the operating system selects the source address of connections between servers": (
         "set-member-localaddr?"
     ),
-    "listeners always have SO_REUSEADDR, and never share a port": (
+    ("listening sockets always use SO_REUSEADDR, and never SO_REUSEPORT"): (
         "socket-reuse-port? socket-reuse-address?"
     ),
     (
@@ -139,7 +140,7 @@ _NO_EFFECT: Final = {
         enable-v2? enable-v2v3 v2-deprecation proxy-failure-wait proxy-refresh-interval
         proxy-dial-timeout proxy-write-timeout proxy-read-timeout
         """,
-    "discovery is not supported": """
+    ("bootstrapping through a discovery service is not supported"): """
         discovery-fallback discovery-proxy discovery-dial-timeout discovery-request-timeout
         discovery-keepalive-time discovery-keepalive-timeout discovery-insecure-transport?
         discovery-insecure-skip-tls-verify? discovery-cert discovery-key discovery-cacert
@@ -150,7 +151,10 @@ _NO_EFFECT: Final = {
         logger log-outputs log-format enable-log-rotation? log-rotation-config-json debug?
         log-package-levels warning-apply-duration warning-unary-request-duration
         """,
-    "the server always exports the same metrics, and has no profiler or tracing": """
+    (
+        "the set of exported metrics is not configurable, and the server supports neither "
+        "profiling nor tracing"
+    ): """
         metrics enable-pprof? enable-distributed-tracing? distributed-tracing-address
         distributed-tracing-service-name distributed-tracing-instance-id
         distributed-tracing-sampling-rate

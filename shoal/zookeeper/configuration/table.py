@@ -42,7 +42,7 @@ OFF: Final = frozenset({"", "false", "0", "-1"})
 _SUPPORTED: Final = {
     "dataDir": "The data directory. A relative path is resolved against the working directory.",
     "dataLogDir": (
-        "Only `shoal zookeeper import` reads this directory. The server writes its own log to "
+        "Only `shoal zookeeper import` reads this directory. The server writes its Raft log to "
         "`dataDir`."
     ),
     "datadir.autocreate": "With `false`, the server does not start if `dataDir` is missing.",
@@ -58,8 +58,8 @@ _SUPPORTED: Final = {
         "The port and address for client connections with TLS."
     ),
     "server.*": (
-        "Each line defines one server of the ensemble: its address, its role and, optionally, its "
-        "client port."
+        "Each `server.N` line defines one server's host, gossip port and Raft port, and optionally "
+        "its role and client port."
     ),
     "dynamicConfigFile": (
         "The path of a file that contains the `server.N` lines. The server reads the file only at "
@@ -73,12 +73,12 @@ _SUPPORTED: Final = {
         "With `true`, the server listens for other servers on all addresses of its host."
     ),
     "tickTime minSessionTimeout maxSessionTimeout": (
-        "The minimum and maximum session timeouts are 2 and 20 times `tickTime`, unless you set "
-        "them explicitly. All values are in milliseconds."
+        "`minSessionTimeout` defaults to 2 times `tickTime`, and `maxSessionTimeout` to 20 times "
+        "`tickTime`. All values are in milliseconds."
     ),
     "maxClientCnxns maxCnxns": (
-        "`maxClientCnxns` limits the connections from one client address, and `maxCnxns` limits "
-        "the connections to one client port."
+        "`maxClientCnxns` limits the number of connections from one IP address, and `maxCnxns` "
+        "limits the total on each of the server's client ports."
     ),
     "globalOutstandingLimit": (
         "While more than this number of requests are queued, the server stops reading from "
@@ -93,8 +93,8 @@ _SUPPORTED: Final = {
         "With `true`, clients can create TTL nodes. Unlike in ZooKeeper, the default is `true`."
     ),
     "znode.container.checkIntervalMs znode.container.maxPerMinute": (
-        "The interval between checks for empty containers and expired TTL nodes, and the maximum "
-        "number of such nodes that are deleted per minute."
+        "The server deletes empty container nodes and expired TTL nodes every `checkIntervalMs` "
+        "milliseconds, and deletes at most `maxPerMinute` nodes per minute."
     ),
     "enforceQuota": "With `true`, the server rejects writes that exceed a hard quota.",
     "4lw.commands.whitelist": "The allowed four-letter commands; `srvr` is always allowed.",
@@ -107,15 +107,17 @@ _SUPPORTED: Final = {
         "These settings enable the `digest` authentication scheme and select its hash algorithm."
     ),
     "authProvider.* ssl.authProvider": (
-        "The server accepts ZooKeeper's X509, digest, IP and ensemble authentication providers. "
-        "It refuses to start with any other provider, including SASL."
+        "`authProvider.*` accepts ZooKeeper's X509, digest, IP and ensemble providers, and "
+        "`ssl.authProvider` accepts only `x509`. Any other provider, including SASL, is a startup "
+        "error."
     ),
     "enforce.auth.enabled enforce.auth.schemes": (
-        "If enforcement is enabled, the server disconnects a client that sends a request before "
-        "authenticating with one of the listed schemes."
+        "With `enforce.auth.enabled=true`, the server disconnects a client that sends a request "
+        "before authenticating with one of the listed schemes."
     ),
     "ensembleAuthName": (
-        "The server disconnects a client that requests an ensemble name that is not in this list."
+        "The accepted ensemble names. The server disconnects a client that sends another name with "
+        "the `ensemble` authentication scheme."
     ),
     "audit.enable": (
         "With `true`, the server logs every write request with its client and its result."
@@ -135,8 +137,8 @@ _SUPPORTED: Final = {
         "The TLS versions and cipher suites that clients may negotiate."
     ),
     "client.certReload": (
-        "With `true`, new connections use a changed key store or trust store without a restart of "
-        "the server."
+        "With `true`, new client connections use a replaced key store or trust store without a "
+        "server restart."
     ),
     "sslQuorum": (
         "With `true`, servers replicate the log over TLS 1.3, and both sides of a connection must "
@@ -154,8 +156,8 @@ _SUPPORTED: Final = {
         "(`sslQuorum`)."
     ),
     "admin.enableServer admin.serverAddress admin.serverPort admin.commandURL": (
-        "These settings configure the HTTP admin server. It runs only if `admin.enableServer` is "
-        "`true`, or if that setting is absent and `admin.serverPort` is set."
+        "These settings configure the HTTP admin server. `admin.enableServer` defaults to `true` "
+        "if `admin.serverPort` is set, and to `false` otherwise."
     ),
     "metricsProvider.className metricsProvider.httpHost metricsProvider.httpPort": (
         "If the class is `PrometheusMetricsProvider`, the server exports Prometheus metrics on "
@@ -177,8 +179,8 @@ _NO_EFFECT: Final = {
         "serializeLastProcessedZxid.enabled closeSessionTxn.enabled emulate353TTLNodes flushDelay "
         "maxWriteQueuePollTime maxBatchSize fsync.warningthresholdms jute.maxbuffer.extrasize"
     ): (
-        "These settings apply to ZooKeeper's log and snapshot files. This server has its own log "
-        "format, which it compacts and checksums automatically."
+        "These settings apply to ZooKeeper's log and snapshot files. This server uses a different "
+        "format, and compacts and checksums its log automatically."
     ),
     "forceSync syncEnabled": "Every server always syncs its log to disk.",
     (
@@ -222,8 +224,9 @@ _NO_EFFECT: Final = {
         "ssl.quorum.protocol ssl.quorum.enabledProtocols ssl.quorum.clientAuth "
         "sslQuorumReloadCertFiles"
     ): (
-        "With `sslQuorum`, servers always use TLS 1.3 and require a certificate from each other. "
-        "Changed certificate files are reloaded only if they are unencrypted PEM files."
+        "With `sslQuorum`, servers always use TLS 1.3 and require a certificate from each other. A "
+        "replaced key store or trust store is reloaded only if both stores are unencrypted PEM "
+        "files."
     ),
     "ssl.*handshakeDetectionTimeoutMillis ssl.*sslProvider": (
         "These settings tune Java's TLS implementation."
