@@ -236,18 +236,18 @@ def members(count: int) -> Job:
 
 #: Row name -> the function that prepares the job, and n.
 ROWS: dict[str, tuple[Callable[[int], Job], int]] = {
-    "keys written": (keys_written, 100_000),
-    "keys read, one by one and together": (keys_read, 100_000),
-    "keys in a snapshot, written and restored": (snapshot, 100_000),
-    "keys watched, each changed once": (watches, 10_000),
-    "blocked queries, each answered": (blocked_queries, 10_000),
-    "blocked queries for one prefix": (queries_for_a_prefix, 10_000),
-    "keys deleted by one command": (deleted_tree, 10_000),
-    "sessions with a key, until they end": (sessions, 10_000),
-    "keys that one session has locked": (keys_of_a_session, 10_000),
-    "clients that wait for one lock": (lock, 1000),
+    "write n keys": (keys_written, 100_000),
+    "read n keys, singly and as one range": (keys_read, 100_000),
+    "write and restore a snapshot of n keys": (snapshot, 100_000),
+    "watch n keys, and change each key once": (watches, 10_000),
+    "start and complete n blocking queries": (blocked_queries, 10_000),
+    "run n blocking queries on one prefix": (queries_for_a_prefix, 10_000),
+    "delete n keys with one command": (deleted_tree, 10_000),
+    "open and expire n sessions, each with a key": (sessions, 10_000),
+    "lock n keys with one session": (keys_of_a_session, 10_000),
+    "queue n clients for one lock": (lock, 1000),
     **growth_of_consul.ROWS,
-    "members, and a change of each": (members, 1000),
+    "add n gossip members, and change each member": (members, 1000),
 }
 
 

@@ -143,11 +143,11 @@ def services_of_an_agent(count: int) -> Callable[[], object]:
 
 #: Row name -> the function that prepares the job, and n.
 ROWS: dict[str, tuple[Callable[[int], Callable[[], object]], int]] = {
-    "nodes registered with a service": (registrations, 1000),
-    "nodes removed, each with a service": (nodes_removed, 1000),
-    "services of one node, until removed": (services_of_a_node, 200),
-    "services of an agent, until removed": (services_of_an_agent, 1000),
-    "tags in the list of services": (tags, 1000),
-    "prepared queries, found by name": (prepared_queries, 1000),
-    "policies and tokens": (acl_tokens, 200),
+    "register n Consul nodes, each with a service": (registrations, 1000),
+    "deregister n Consul nodes that each have a service": (nodes_removed, 1000),
+    "register and deregister n services of one Consul node": (services_of_a_node, 200),
+    "add and remove n local services of a Consul agent": (services_of_an_agent, 1000),
+    "list Consul services that have n tags": (tags, 1000),
+    "look up n Consul prepared queries by name": (prepared_queries, 1000),
+    "create n Consul ACL policies and tokens": (acl_tokens, 200),
 }
