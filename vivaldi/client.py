@@ -1,8 +1,8 @@
 """The Vivaldi client, which updates one node's coordinate from round trip time samples.
 
-This module owns the counters and the input checks that the default profile and Serf's profile
-share. The update rules in steady_rule.py and serf_rule.py compute the new coordinate. The client
-does not store peers' coordinates; use `Peers` to store them.
+This module validates the samples and maintains the statistics for both update algorithms. The
+default algorithm in steady_rule.py, or Serf's algorithm in serf_rule.py, computes the new
+coordinate. The client does not store peers' coordinates; use `Peers` to store them.
 """
 
 from __future__ import annotations

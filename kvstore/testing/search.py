@@ -64,9 +64,9 @@ class Timeline:
         eager: For each operation that returned, its `candidates` that are pure.
         pending: For each operation that returned, the number of operations that were called before
             its return and never returned.
-        twins: For each operation that never returned, the previous operation that has an equal
-            input and never returned, or -1 if there is none. In both the indexes and the values of
-            this list, the operations that never returned are numbered from 0 in call order.
+        twins: One item for each unfinished operation, which is an operation that never returned.
+            The item is the number of the latest earlier unfinished operation with an equal input,
+            or -1 if there is none. Here, unfinished operations are numbered from 0 in call order.
 
     Complexity: O(n log n + n c) time and O(n c) memory for n operations, of which at most c are
     concurrent.

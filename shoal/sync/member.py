@@ -151,8 +151,8 @@ class MemberMethods(BlockingWrapper[_Original]):
 
         The member keeps its member list, and its event streams stay open.
 
-        Serf and Consul agents accept a new address only from a member that has left. If the cluster
-        includes such agents, leave and start a new member instead.
+        Serf and Consul agents reject a new address for a live member. If the cluster includes such
+        agents, leave and start a new member instead.
 
         Args:
             advertise: `HOST` or `HOST:PORT`; None for the host's current address.
