@@ -140,9 +140,8 @@ class Coordinate:
         check_coordinate(other, "other")
         if len(self.vector) != len(other.vector) or self.space != other.space:
             raise IncompatibleCoordinates(
-                f"cannot compute the distance from a coordinate with {self.dimensions} dimensions "
-                f"in space {self.space!r} to one with {other.dimensions} dimensions in space "
-                f"{other.space!r}"
+                f"no distance from {self.dimensions} dimensions of space {self.space!r} "
+                f"to {other.dimensions} of {other.space!r}"
             )
         raw = dist(self.vector, other.vector) + self.height + other.height
         adjusted = raw + self.adjustment + other.adjustment

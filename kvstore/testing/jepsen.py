@@ -300,10 +300,7 @@ class _Reader:
             return
         known = self._open.pop(process, None)
         if known is None or known.f != step.f:
-            raise LogError(
-                step.line,
-                f"process {process} completes a :{step.f} operation without a matching invocation",
-            )
+            raise LogError(step.line, f"process {process} has no :{step.f} open")
         if step.type == "ok":
             _complete(known, step)
         elif step.type == "fail":
