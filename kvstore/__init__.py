@@ -3,8 +3,10 @@
 `Store` is a deterministic state machine for a replicated log. It has no network, clock, disk,
 outputs or timers. Its contract:
 
-1. `apply` is the only method that changes the state. The same commands with the same indexes and
-   times produce the same results, changes, digests and snapshots, byte for byte, on every replica.
+1. `apply` is the only method that changes the state, apart from `skip_to` and `continuation`, which
+   serve to restore a store. Given the same initial configuration, the same commands with the same
+   indexes, times and actors produce the same results, changes, digests and snapshots, byte for
+   byte, on every replica.
 2. Every command from a log produces a result. A command that fails changes no data and returns a
    refusal, a value that describes the cause. An exception indicates a bug in the calling program.
    For example, `apply` raises if it is called without a log index and a field of the command has
@@ -14,10 +16,12 @@ outputs or timers. Its contract:
    `Tick` is applied; `next_tick` is the time to propose the next `Tick`.
 4. By default, a command's log index is also the revision of its changes. That number is used for
    compare-and-set, for blocking queries, as the fencing token of a lock, and to identify the last
-   command in a snapshot. The index never decreases.
+   command in a snapshot. Each command's log index must be greater than the index of the previous
+   command.
 5. Reads have no side effects. `query` enforces the permissions of an actor (the caller's access
    token). The other read methods bypass access control.
-6. Every limit that can change a result is in `Config`, which is part of the state.
+6. Every configurable limit that can change the effect of a command is in `Config`, which is part of
+   the replicated state.
 
 `Watches` is a separate state machine, local to one replica. Pass the return value of each `apply`
 to `Watches.publish`, poll the watches, and call `Watches.handle_timeout` at the time that

@@ -8,7 +8,7 @@ the wrong type, is out of range or is too large, with the same result on every r
 Treat commands as immutable, and never assign to their fields. The most frequently used command
 classes are not frozen, because a frozen class takes three times as long to construct.
 
-To add a command, add the following. Tests that iterate over all commands fail if a step is missing.
+A new command needs the following parts (tests over all commands fail if a part is missing):
 
 1. its class, defined here and listed in `Command` (and in `Operation` if transactions may contain
    the command);
@@ -22,6 +22,9 @@ To add a command, add the following. Tests that iterate over all commands fail i
 A selection is the set of keys that a command operates on. Specify it either with `prefix` (a plain
 string; "" selects everything), or with the range from `start` (inclusive) to `end` (exclusive; None
 for no upper bound).
+
+Each command's docstring lists its refusals (error results). Even where `TooLarge` is not listed, a
+command can be refused with `TooLarge` if one of its keys, names or lists exceeds a size limit.
 """
 
 from __future__ import annotations
@@ -107,13 +110,14 @@ class Create(Plain):
             means no TTL.
         sequence: The kind of number to append to `key`, or None to append no number. "counter"
             appends the next value of the directory's counter, which counts the sequential keys
-            created in the key's directory. A new counter starts above every number issued in any
-            deleted directory, so a recreated directory never reuses a number. "revision" appends
-            the command's revision, zero-padded to 20 digits.
+            created in the key's directory. A `DeleteRange` that covers a whole directory removes
+            the directory's counter. A new counter starts above every number that a removed counter
+            issued, so a recreated directory never reuses a number. "revision" appends the command's
+            revision, zero-padded to 20 digits.
         width: Minimum number of digits of the counter, which is zero-padded; 1 to 20.
 
-    Result: `PutOk` with the full key that was created. Refusals: `Exists`, and the refusals of
-    `Put`.
+    Result: `PutOk` with the full key that was created. Refusals: `Exists`, `NoSession`, `TooLarge`,
+    `QuotaExceeded`, `Denied`, `Malformed`.
     """
 
     key: str
@@ -186,7 +190,8 @@ class Lock(Plain):
     """Acquire the lock on a key for a session; the key is created if it is absent.
 
     Locks are advisory: other clients can still write the key. If the session already holds the
-    lock, the command succeeds and updates only the key's value and flags.
+    lock, the command succeeds, writes the key's value and flags, and leaves the lock unchanged. If
+    the key has a TTL, a successful `Lock` restarts the TTL.
 
     Attributes:
         key: The key.
@@ -279,8 +284,8 @@ class Range(Plain):
     """Read the entries whose keys have a prefix or lie in a range.
 
     The store selects the keys as of `revision`, then applies the filters, the sort order and the
-    limits, in that order. A read of the current revision that has no filters and sorts by key scans
-    only the keys that it returns.
+    limits, in that order. A read of the current revision stops scanning at `limit` if the read has
+    no filters, sorts by key, and covers only keys that the actor may read.
 
     Attributes:
         prefix: Select the keys that begin with this string; or use `start` and `end`.
@@ -302,9 +307,12 @@ class Range(Plain):
         max_create_revision: Omit keys created after this revision; None for no filter.
         include_deleted_since: A revision, or None. If set, the result also lists the keys that were
             deleted after this revision and are still absent. Combine this option with
-            `min_mod_revision` to get everything that changed since a revision.
+            `min_mod_revision` to get everything that changed since a revision. This option cannot
+            be combined with `revision`.
 
-    Result: `RangeOk`. Refusals: `Compacted`, `Future`, `Malformed`. Keys that the actor may not
+    Result: `RangeOk`. Refusals: `Compacted`, `Future`, `Denied`, `Malformed`. `Denied` means that
+    the token is unknown or expired, lacks the `list` permission that `Config.list_needs_right`
+    requires, or may not access the requested hidden keys. Otherwise, keys that the actor may not
     read are omitted; the result's `filtered` flag is then true, unless the actor is the anonymous
     token.
     """
@@ -336,8 +344,9 @@ class Count(Plain):
         end: The exclusive end of the range, or None for no upper bound.
         revision: The revision to read, or None for the current one.
 
-    Result: `CountOk`. Refusals: `Compacted`, `Future`, `Malformed`. If the actor may not read every
-    key in the range, the store iterates over the keys and counts only the readable ones.
+    Result: `CountOk`. Refusals: `Compacted`, `Future`, `Denied` (as for `Range`), `Malformed`. If
+    the actor may not read every key in the range, the store iterates over the keys and counts only
+    the readable ones.
     """
 
     prefix: str | None = None
@@ -362,7 +371,7 @@ class Keys(Plain):
             result.
         revision: The revision to read, or None for the current one.
 
-    Result: `KeysOk`. Refusals: `Compacted`, `Future`, `Malformed`.
+    Result: `KeysOk`. Refusals: `Compacted`, `Future`, `Denied` (as for `Range`), `Malformed`.
     """
 
     prefix: str = ""
@@ -405,7 +414,7 @@ class SessionOpen(Plain):
     Attributes:
         id: The session ID, or None to use the command's log index, as 16 hexadecimal digits.
         ttl: Milliseconds of logical time after which the session expires unless it is renewed; None
-            for no expiry.
+            for no expiry. The store multiplies this time by `Config.session_grace` (1 by default).
         on_end: The action to take on the session's locked keys when the session ends: "release" or
             "delete". Keys that the session owns are always deleted.
         lock_delay: Milliseconds for which the session's locks cannot be acquired after the session
@@ -445,7 +454,7 @@ class SessionClose(Plain):
     """End a session. Closing an unknown session succeeds.
 
     Attributes:
-        id: The session.
+        id: The session ID.
 
     Result: `CloseOk`. Refusals: `Denied`, `Malformed`.
     """
@@ -493,10 +502,10 @@ class Rebase(Plain):
     """Make the store's logical time follow a new leader's clock, continuing from its current value.
 
     A new leader must propose `Rebase` as its first command. Otherwise, a leader whose clock is
-    ahead would expire sessions early, and a leader whose clock is behind would stop logical time.
-    The command must be applied with a `now` timestamp. `Rebase` requires no permission, because
-    every leader has to propose it. Never accept `Rebase` from clients, because clients could use it
-    to delay logical time.
+    ahead would expire sessions early, and a leader whose clock is behind would stop logical time
+    until that clock caught up. The command must be applied with a `now` timestamp. `Rebase`
+    requires no permission, because every leader has to propose it. Never accept `Rebase` from
+    clients, because clients could use it to delay logical time.
 
     Result: `RebaseOk`. Refusals: `Malformed`.
     """
@@ -549,7 +558,7 @@ class DropQuota(Plain):
 class SetPolicy(Plain):
     """Create an access control policy, or replace the policy that has the same name.
 
-    Result: `Ok`. Refusals: `Denied`, `TooLarge`, `Malformed`.
+    Result: `Ok`. Refusals: `Denied`, `Malformed`.
     """
 
     policy: Policy
@@ -569,7 +578,7 @@ class DropPolicy(Plain):
 class SetRole(Plain):
     """Create or replace a role, which is a named list of policies.
 
-    Result: `Ok`. Refusals: `Denied`, `TooLarge`, `Malformed`.
+    Result: `Ok`. Refusals: `Denied`, `Malformed`.
     """
 
     role: Role
@@ -577,7 +586,7 @@ class SetRole(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class DropRole(Plain):
-    """Remove a role by name. Tokens that refer to the role lose its policies.
+    """Remove a role by name. Tokens that refer to the role lose the role's policies.
 
     Result: `Ok`. Refusals: `Denied`, `Malformed`.
     """
@@ -589,7 +598,7 @@ class DropRole(Plain):
 class SetToken(Plain):
     """Create or replace a token. Pass the token's accessor ID as `actor` to use its permissions.
 
-    Result: `Ok`. Refusals: `Denied`, `TooLarge`, `Malformed`.
+    Result: `Ok`. Refusals: `Denied`, `Malformed`.
     """
 
     token: Token

@@ -1,4 +1,4 @@
-"""The replicated configuration: every limit and option that can change a result.
+"""The replicated configuration: the limits and options that affect what commands do.
 
 The configuration is part of the state: only the `Configure` command changes it, and snapshots
 include it. If each replica had its own configuration, replicas could compute different results from
@@ -69,8 +69,8 @@ class Config:
             holder's session ends) in milliseconds; 0 or more. Consul's maximum is 60 s.
         history_changes: Number of changes kept for historical reads, watches and `changes_since`.
             The store trims the history in batches, so the history may exceed this number by one
-            eighth or by 1,024 changes, whichever is greater. None keeps all changes until a
-            `Compact` command, as etcd does.
+            eighth or by 1,024 changes, whichever is greater. With None, changes are kept until a
+            `Compact` command (as in etcd) or until they exceed `history_age`.
         history_age: Milliseconds of logical time after which a change may be discarded, even if the
             history contains fewer than `history_changes` changes; None for no age limit. For
             comparison, etcd's periodic compaction retains an hour or more.
@@ -86,9 +86,9 @@ class Config:
             supports the new level. The level cannot be lowered.
         counted_from: If 0, a revision is the log index of a command. Otherwise revisions are
             consecutive numbers, as in etcd, and the first revision is `counted_from + 1` (etcd
-            corresponds to `counted_from=1`). If the option is set on a store that has already
-            applied commands, the revisions continue from the store's applied index instead. This
-            option requires feature level 2, and cannot be changed once it is set.
+            corresponds to `counted_from=1`). If a `Configure` command sets this option to less than
+            the command's log index, the store uses that log index as the value, so that no revision
+            is reused. This option requires feature level 2, and cannot be changed once it is set.
         writes_reset_locks: Whether a `Put` resets the key's `lock_count` (the number of lock
             acquisitions) to 0, even while the lock is held, as in Consul. Requires feature level 2.
 

@@ -1,7 +1,7 @@
 """Access control with tokens, policies and roles, modelled on Consul's ACLs.
 
 This package is for programs that build their own service on a `Store`. Shoal's Consul server uses
-this package's rule parser and authorizer, but stores its own tokens, policies and roles.
+this package's HCL parser and authorizer, but stores its own tokens, policies and roles.
 
 - rules: policies, roles and tokens, as plain values;
 - hcl: a parser for HCL, HashiCorp's configuration language;

@@ -2,13 +2,13 @@
 
 This module holds the tables of policies, roles and tokens, and defines the permission that each
 store operation requires. Access is decided when a command is applied, using the tables at that
-point in the log. A command is therefore refused if an earlier log entry removed its token. Consul
-checks access before it proposes a command, so Consul may apply a command whose token has been
-removed in the meantime.
+point in the log. A command is therefore refused if an earlier log entry removed its token. In
+contrast, Consul checks access before it proposes a command, so Consul may apply a command whose
+token was removed after that check.
 
-An unknown or expired token is denied, regardless of the default policy. A command that is applied
-without an actor (the accessor ID of the caller's token) uses the anonymous token. The anonymous
-token has no rules until you define it with `SetToken`.
+While access control is enabled, an unknown or expired token has no permissions, regardless of the
+default policy. A command that is applied without an actor (the accessor ID of the caller's token)
+uses the anonymous token. The anonymous token has no rules until you define it with `SetToken`.
 
 Source: Consul agent/consul/acl.go (resolveTokenToIdentityAndAuthorizer); required permissions:
 agent/consul/kvs_endpoint.go, session_endpoint.go.
@@ -65,7 +65,8 @@ class Right:
 
 # This maps each permission to the operations that require it. Operations under None are open to
 # every actor. `range`, `count` and `keys` omit the keys that the actor may not read. If
-# `Config.list_needs_right` is set, those three operations also require `list` on the prefix.
+# `Config.list_needs_right` is set, those three operations also require `list` on the requested
+# range.
 _RIGHTS: Final[Mapping[Right | None, str]] = {
     Right("key", Level.READ): "get check watch range count keys",
     Right("key", Level.LIST): "list",
@@ -291,7 +292,8 @@ class Acl:
         """Remove a policy, and return whether the policy was removed.
 
         The built-in management policy is never removed. Tokens and roles continue to list the name
-        of a removed policy, but that name grants nothing.
+        of a removed policy, but that name grants nothing unless a policy with the same name is
+        created again.
         """
         self._authorizers = {}
         return name != GLOBAL_MANAGEMENT and self._policies.discard(name) is not None

@@ -140,8 +140,8 @@ class _Table:
 
         `end` is exclusive, and None means no upper bound.
 
-        The result is a rule that covers part of the range and grants less than `level`, if such a
-        rule exists. Otherwise, the result is the longest prefix rule that covers the whole range,
+        The result is a rule that applies to part of the range and grants less than `level`, if such
+        a rule exists. Otherwise, the result is the longest prefix rule that covers the whole range,
         or None.
         """
         size = len(start)
@@ -170,8 +170,7 @@ class _Table:
         """
         found: list[tuple[str, str | None]] = []
         readable = [(label, prefix_end(label)) for label in self._granting(self._prefixes)]
-        # A key has no NUL after its first character, so this is the smallest string above the
-        # label.
+        # The range of an exact rule ends at the smallest string that sorts after the label.
         readable += [(label, label + "\0") for label in self._granting(self._exact)]
         for low, high in sorted(readable, key=_first):
             # Two ranges are either disjoint or nested, and an outer range sorts first.
@@ -308,7 +307,7 @@ class Authorizer:
         return self._decision(self._keys.find_range(start, end, level), "key", start, level)
 
     def decide_prefix(self, prefix: str, level: Level) -> Decision:
-        """Return the result of `decide_range` for all keys that begin with `prefix`."""
+        """Return the result of `decide_range` for the range of keys that begin with `prefix`."""
         return self.decide_range(prefix, prefix_end(prefix), level)
 
     def _find(self, resource: str, label: str) -> _Grant | None:

@@ -8,9 +8,9 @@ Within a string, everything between `${` and its closing brace is kept unchanged
 and newlines, because that text is meant for another program, such as a shell. `%{` has no special
 meaning.
 
-This parser differs from HashiCorp's parser in two ways. It additionally accepts comments in JSON
-and the escape `\/`. It rejects two errors that HashiCorp's parser ignores: text after a JSON
-object, and a missing final brace.
+Unlike HashiCorp's parser, this parser accepts the escape `\/`, and accepts comments in JSON. This
+parser also rejects two errors that HashiCorp's parser ignores: text after a JSON object, and a
+missing final brace.
 
 Applications put this parser's error messages into replicated results, which must be equal on
 servers of different releases. The wording of those messages therefore must not change.
@@ -108,7 +108,7 @@ class Reader:
         before = self._text[:at]
         return RulesError(what, before.count("\n") + 1, at - before.rfind("\n"))
 
-    # --- marks
+    # --- delimiters and whitespace
 
     def _skip(self) -> None:
         match = _SPACE.match(self._text, self._offset)

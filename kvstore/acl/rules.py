@@ -226,10 +226,10 @@ class Token:
             `Store.query`; 1 to `NAME_SIZE_MAX` bytes.
         secret: The string with which a client authenticates, or a digest of that string; "" if the
             token has no secret. The secret is stored in the store's state and in its snapshots.
-        policies: Names of policies, at most `LINKS_MAX`. The name of a policy that does not exist
-            has no effect.
-        roles: Names of roles, at most `LINKS_MAX`. The name of a role that does not exist has no
-            effect.
+        policies: Names of policies, at most `LINKS_MAX`. `SetToken` is refused unless each policy
+            exists. If a policy is removed later, its name stays in this tuple but has no effect.
+        roles: Names of roles, at most `LINKS_MAX`. `SetToken` is refused unless each role exists.
+            If a role is removed later, its name stays in this tuple but has no effect.
         rules: Rules that are attached directly to the token instead of to a policy, as in Consul
             before 1.4.
         management: Whether everything is granted regardless of rules, like the `management` token

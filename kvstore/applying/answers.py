@@ -2,7 +2,8 @@
 
 A command of a few bytes can request a result that is many times the size of the store. A program
 that sends results to clients should set a size limit (`answer_max` of `Store.apply` and
-`Store.query`). If a result exceeds the limit, the store returns `AnswerTooLarge` instead.
+`Store.query`). If the result of a successful command exceeds the limit, the store returns
+`AnswerTooLarge` instead, but the command still takes effect.
 """
 
 from __future__ import annotations
@@ -37,8 +38,8 @@ _HEAD_SIZE: Final = 9
 _MESSAGE_SIZE: Final = 32
 
 
-# For each result type, a function that returns the result's records. `answer_size` handles `PutOk`
-# separately.
+# For each result type that contains records, a function that returns those records. `answer_size`
+# handles `PutOk` separately.
 _RECORDS: Final[Mapping[type, Callable[[Any], Iterable[Record | None]]]] = {
     DeleteOk: attrgetter("previous_records"),
     RangeOk: attrgetter("records"),
@@ -71,12 +72,14 @@ def answer_size(result: Result, limit: int) -> int:
 
 
 def within(result: Result, answer_max: int) -> Result:
-    """Return `result` if its size is at most `answer_max` bytes; otherwise `AnswerTooLarge`.
+    """Return `result`, or `AnswerTooLarge` if its estimated size exceeds `answer_max` bytes.
+
+    The estimate (`answer_size`) is a lower bound, so an accepted result can be larger when encoded.
 
     An oversized refusal (error result) is shortened rather than replaced by `AnswerTooLarge`,
     because the client must learn that the command failed. A `TxnFailed` is truncated to its first
-    errors. Any other refusal is replaced by a `TooLarge` that contains the `code` of the original
-    refusal.
+    errors. Any other oversized refusal is replaced by a `TooLarge` that contains the `code` of the
+    original refusal.
     """
     if not isinstance(result, Refusal):
         fits = answer_size(result, answer_max) <= answer_max

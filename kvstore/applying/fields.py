@@ -1,7 +1,7 @@
-"""Validation of command fields. Each check returns an error result that names the invalid field.
+"""Validation of command fields.
 
-A log may contain invalid commands, so every replica runs these checks when it applies a command,
-before any other check.
+If a field is invalid, its check returns a refusal (an error result) that names the field. A log may
+contain invalid commands, so every replica runs these checks when it applies a command.
 """
 
 from __future__ import annotations
@@ -65,8 +65,8 @@ def key_fault(key: object, limit: int = KEY_SIZE_LIMIT) -> Refusal | None:
     assert isinstance(key, str)
     if not key:
         return Malformed("key", "is empty")
-    # A leading NUL marks a hidden key. No other NUL is allowed, so that `key + "\0"` is the
-    # smallest string above each key.
+    # A leading NUL marks a hidden key. No other NUL is allowed, so the range bound `key + "\0"` is
+    # never itself a key.
     return Malformed("key", "holds a NUL") if "\0" in key[1:] or key == HIDDEN else None
 
 

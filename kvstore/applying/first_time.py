@@ -2,8 +2,9 @@
 
 A new store's logical time is 0, so a TTL that is set before the first `now` starts at time 0. That
 is correct for a test whose virtual clock starts at 0. With a real clock, the first `Tick` would
-expire the key immediately, so this module emits a warning and restarts the TTL when the first `now`
-arrives. Commands that come with a log index are not affected, so replicas stay identical.
+expire the key immediately, so this module emits a warning when such a TTL is set. If the first
+`now` is large enough to be a Unix timestamp, this module also restarts the TTL from that time.
+Commands that come with a log index are not affected, so replicas stay identical.
 """
 
 from __future__ import annotations

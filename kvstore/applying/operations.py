@@ -77,7 +77,7 @@ def put(writer: Writer, command: Put) -> PutOk | Refusal:  # noqa: C901 (one pat
     key, value, flags, force = command.key, command.value, command.flags, command.force
     old = state.tree.records.get(key) if type(key) is str else None
     config = state.config
-    # Most writes are plainly valid, and this test takes less time than `_put_refused`.
+    # Fast path: this test accepts most valid writes, and takes less time than `_put_refused`.
     is_plain = (
         type(value) is bytes
         and len(value) <= config.value_size_max
@@ -413,9 +413,11 @@ def _keep_fault(command: Create) -> Refusal | None:
 
 
 def _next_name(state: State, command: Create) -> tuple[str, int] | Refusal:
-    """Return the next unused sequential key and its number, or a refusal if access is denied.
+    """Return the next sequential key and its number, or a refusal if access is denied.
 
-    Complexity: O(skipped numbers). A number is skipped if a key with that number already exists.
+    In "counter" mode, a number is skipped if a key with that number already exists.
+
+    Complexity: O(skipped numbers).
     """
     if command.sequence == "revision":
         return f"{command.key}{state.index:020d}", state.index

@@ -334,7 +334,7 @@ def _behind(after: str, low: str, high: str | None, descending: bool) -> Bounds:
     """
     if descending:
         return low, after if high is None else min(high, after)
-    # The smallest string above the key, because a key has no NUL after its first character.
+    # `after + "\0"` is the smallest string that sorts after `after`.
     return max(low, after + "\0") if after else low, high
 
 

@@ -2,8 +2,8 @@
 
 When a session ends, the keys that it owns are deleted, and the keys that it has locked are released
 or deleted, as the session's `on_end` option specifies. These changes are made in key order and as
-one revision. Afterwards, no session can lock a key that the ended session had locked until the
-ended session's lock delay has passed. The same rules apply whether the session is closed,
+one revision. The session's lock delay then starts: until the delay has passed, no session can
+acquire the locks that the ended session held. The same rules apply whether the session is closed,
 invalidated or expired.
 
 Source: Consul agent/consul/state/session.go (invalidation), agent/consul/session_ttl.go; etcd
@@ -114,7 +114,8 @@ def tick(state: State, command: Tick) -> TickOk | Refusal:
         ending.append(id_)
     keys = sorted(state.deadlines.due(now, left)) if left > 0 else []
     if state.counted_from:
-        # As in etcd, each expired lease creates its own revision, in order of expiry.
+        # As with etcd's leases, each expired session's changes get a separate revision, in order of
+        # expiry.
         _end(state, [], keys)
         for id_ in ending:
             state.next_revision()

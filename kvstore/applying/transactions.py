@@ -1,9 +1,9 @@
 """Transactions: checks that choose a branch, then operations that apply atomically.
 
 The branches of a transaction and of all its nested transactions are chosen first, against the state
-before the transaction (as in etcd). Each operation then sees the effects of earlier ones, and the
-error of every failed operation is returned with the operation's position in the transaction (as in
-Consul).
+before the transaction (as in etcd). Each operation then sees the effects of earlier operations.
+Unless `stop_at_first` is set, the error of every failed operation is returned with the operation's
+position in the transaction (as in Consul).
 
 Source: etcd server/etcdserver/txn/txn.go; Consul agent/consul/state/txn.go.
 """

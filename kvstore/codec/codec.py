@@ -2,9 +2,10 @@
 
 This module defines the envelope of format version 1; command_forms.py and result_forms.py define
 the fields. A message is one msgpack array that contains the version, the kind number (which
-identifies the class), the proposer's timestamp and the token's accessor ID (both for commands
-only), and the fields. Equal commands encode to the same bytes. Both encoding and decoding check
-types. Field values are checked later, when the store applies the command.
+identifies the class) and the fields. In a command, the proposer's timestamp and the token's
+accessor ID precede the fields. Equal commands encode to the same bytes. Both encoding and decoding
+check types. Decoding also validates policies, roles, tokens and configurations. The values of other
+fields are checked later, when the store applies the command.
 
 Invalid bytes raise `DecodeError` and no other exception, and decoding uses memory in proportion to
 the input size. A committed log entry must be applied even if this release cannot decode the entry.

@@ -1,10 +1,10 @@
 """msgpack encoding and decoding, with resource limits.
 
-This module bounds the cost of decoding a malicious message. The decoder rejects arrays of more than
-`ARRAY_LENGTH_MAX` elements, and msgpack maps and extension types that are not empty. A list of
-arbitrary length is encoded as a binary string of its concatenated elements. A forged array length
-therefore cannot make the decoder allocate memory for missing elements. This module does not
-interpret the values.
+This module bounds the cost of decoding a malicious message. The decoder rejects non-empty maps,
+non-empty extension values, and arrays of more than `ARRAY_LENGTH_MAX` elements. A forged array
+length therefore cannot make the decoder allocate much memory. A list of arbitrary length is encoded
+not as an array, but as a binary string of its concatenated elements. This module does not interpret
+the values.
 """
 
 from __future__ import annotations

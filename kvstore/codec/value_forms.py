@@ -73,8 +73,8 @@ TOKEN_FORM: Final = Form(
 )
 
 # The fields through `feature_level` are always encoded, because the defaults of `Config` may change
-# between releases but the meaning of a log must not. Later fields are omitted when they are 0 or
-# False.
+# between releases but the meaning of a log must not. After `feature_level`, trailing fields are
+# omitted if they are 0 or False.
 _CONFIG_FIELDS: Final = [
     *fields(INTEGER, "key_size_max", "value_size_max", "operations_max", "depth_max"),
     *fields(INTEGER, "session_ttl_min", "session_ttl_max", "session_grace", "session_keys_max"),

@@ -1,7 +1,8 @@
 """The encoding of values as arrays of typed fields.
 
-This module defines `Form`, the field layout of one class. Both commands (codec.py) and snapshots
-(`kvstore.snapshots`) use `Form`, but this module depends on neither.
+This module defines `Form`, the field layout of one class. `Form` is used by codec.py for commands
+and results, and by `kvstore.snapshots` for snapshots. This module imports neither codec.py nor
+`kvstore.snapshots`.
 
 A value is encoded as an array of its fields in a fixed order. Trailing fields that have their
 default values are omitted. Omitting them keeps simple commands small, and lets a newer minor

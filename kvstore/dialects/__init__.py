@@ -15,12 +15,12 @@ plain values, and either creates its own store or uses one that you pass.
   that replays a log from its first entry must specify the configuration that the log started with.
   A snapshot contains its configuration.
 - If code outside the dialect also changes the store, notify the dialect. For ZooKeeper, call
-  `publish` with the result of each command that is applied outside the dialect. For etcd, call
-  `note_changes` before the store is compacted, so that watches do not lose unreported changes.
+  `publish` with the return value of each `Store.apply` call that is made outside the dialect. For
+  etcd, call `note_changes` before the store is compacted, so that watches do not lose unreported
+  changes.
 
 The tests compare the dialects with real etcd 3.4 and ZooKeeper 3.8 servers on random operations.
 Consul's messages and rules were observed on Consul 1.10. Each subpackage lists its differences from
 the real server. No dialect implements the membership, authentication, alarm or maintenance APIs.
-The dialects return every list sorted, although the real servers return some lists in hash table
-order.
+Where a real server returns a list in hash table order, the dialect returns the list sorted.
 """

@@ -5,8 +5,8 @@ types. The dialect does not implement HTTP, and represents headers and bodies as
 
 The dialect differs from Consul 1.10 in these ways:
 
-- while the catalog has no nodes, a session can be created without a registered node or passing
-  health checks;
+- while the catalog has no nodes, creating a session requires neither a registered node nor health
+  checks that pass;
 - session IDs are generated deterministically from the log, and requests may use any string as an
   ID; Consul requires UUIDs;
 - lock delays are replicated in the store, so they survive a failover; Consul keeps them in each
