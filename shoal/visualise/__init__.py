@@ -5,7 +5,8 @@
 
 The context manager `filmed` writes an HTML replay of a failed simulation. The context manager
 `recorded` writes a trace file of a real member or node. The format of a trace's records is
-described in `raft.testing.tracer`; `shoal.visualise.records` reads and writes them as JSON Lines.
+described in `raft.testing.tracer`. `shoal.visualise.records` reads and writes the records as JSON
+Lines.
 """
 
 from __future__ import annotations

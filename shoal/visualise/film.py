@@ -27,7 +27,7 @@ class Film:
     """The replay of one run.
 
     Attributes:
-        name: The scenario's name on the command line.
+        name: The replay's name; for a scenario, the scenario's name on the command line.
         seed: The random seed of the simulation.
         title: The headline.
         about: A description of the scenario, in a sentence or two.

@@ -142,7 +142,9 @@ class _Recorder:
             self._write({"time": round(time.time(), 6), "node": self._name, "kind": kind, **fields})
         except OSError as error:  # a full trace disk must not stop the node
             self._is_over = True
-            LOGGER.warning("%s: records end here: %s", self._name, error)
+            LOGGER.warning(
+                "%s: cannot write the trace file, so recording stops: %s", self._name, error
+            )
 
     def _member(self, address: Address) -> str:
         """Return the name of the member at `address`, or the address if no member is known."""

@@ -65,7 +65,7 @@ _ABOUT: Final = re.compile(
 
 
 def _about(record: Record) -> tuple[str, str]:
-    """Return the member that a gossip packet's first message is about, and its sender.
+    """Return the subject (a member) and the sender of the first message in a gossip packet.
 
     The sender is "" unless the message is a suspect or dead message. If the message names no
     member, the result is `("a member", "")`.

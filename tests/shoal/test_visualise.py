@@ -321,7 +321,9 @@ def test_a_full_disk_ends_the_records_and_not_the_node(
     play(story)
 
     said = [each.getMessage() for each in caplog.records if each.name == "shoal.visualise"]
-    assert said == ["n1: records end here: [Errno 28] No space left on device"]
+    assert said == [
+        "n1: cannot write the trace file, so recording stops: [Errno 28] No space left on device"
+    ]
 
 
 def test_records_have_names_in_place_of_servers_ids_and_no_keys(tmp_path: Path) -> None:

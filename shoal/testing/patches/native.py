@@ -41,7 +41,7 @@ _METHODS: Final = {
 
 
 def guards(modules: Iterable[str]) -> Iterator[Change]:
-    """Yield patches that make the socket-opening methods in `modules` raise `CannotSimulate`."""
+    """Yield patches that make the networking methods in `modules` raise `CannotSimulate`."""
     for module in filter(_METHODS.__contains__, modules):
         what, methods = _METHODS[module]
         for method in methods:

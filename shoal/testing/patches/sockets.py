@@ -1,7 +1,7 @@
 """The `socket` and `select` modules inside a simulation.
 
 `socket.socket()` returns a `SimulatedSocket`, which has no real descriptor and therefore cannot
-reach a real address. asyncio and blocking libraries run unchanged on top of it.
+reach a real address. asyncio and blocking libraries run unchanged on these sockets.
 """
 
 from __future__ import annotations
@@ -292,7 +292,7 @@ class SimulatedSocket(socket.socket):
         return size
 
     def send(self, data: Any, flags: int = 0, /) -> int:
-        """Send a prefix of `data`, and return the number of bytes sent."""
+        """Send as much of `data` as the socket accepts, and return the number of bytes sent."""
         return self._send(data, flags, None)
 
     def sendall(self, data: Any, flags: int = 0, /) -> None:
@@ -460,7 +460,7 @@ def _select(
 
 
 class _Poll:
-    """Replaces the objects of `select.poll` and `select.epoll`.
+    """Replaces the polling objects that `select.poll()` and `select.epoll()` return.
 
     Args:
         unit: The length in seconds of one unit of the `timeout` argument: 0.001 for `select.poll`,

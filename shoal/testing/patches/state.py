@@ -1,4 +1,4 @@
-"""Gives the standard library replacements access to the running simulation."""
+"""Access to the running simulation, for the patches of the standard library."""
 
 from __future__ import annotations
 

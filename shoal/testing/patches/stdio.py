@@ -159,9 +159,9 @@ class Logs:
 def _call_handlers(logger: logging.Logger, record: logging.LogRecord) -> None:
     """Pass a log record to the handlers of the simulated process that logged the record.
 
-    The simulator does not activate a process's loggers when that process's Shoal I/O thread handles
-    a packet or a timer. For records from the I/O thread, this function therefore activates the
-    process temporarily.
+    When Shoal's I/O thread handles a packet or a timer, the simulator does not switch to the
+    loggers of that thread's process. For a record from the I/O thread, this function therefore
+    switches to the process temporarily.
     """
     here = HERE.get()
     if here is None or here is not here.process.engine:

@@ -1,7 +1,8 @@
 """The `threading` module inside a simulation: threads wait for each other in virtual time.
 
-Events, conditions, queues, futures and pools need no replacement: the standard library's classes
-wait in virtual time because they are built on the simulated locks of this module.
+Events, conditions, `queue.Queue`, futures and pools need no replacement: the standard library's
+classes wait in virtual time because they are built on the simulated locks of this module.
+`queue.SimpleQueue` is implemented in C, so this module replaces it.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Runs a test once per seed, minimises the faults that cause a failure, and reports it."""
+"""Runs a test once per seed, and reports a failure with a reduced set of faults that causes it."""

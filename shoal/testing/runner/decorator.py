@@ -1,4 +1,4 @@
-"""The `faults` decorator: it runs a test once per seed, and shrinks and reports a failure."""
+"""The `faults` decorator: runs a test once per seed, and reports a failure with its faults."""
 
 from __future__ import annotations
 
@@ -270,8 +270,9 @@ class _Runner:
     def check(self, seed: int, kept: Sequence[int] | None = None) -> Coverage:
         """Run the test with one seed, and return the seed's coverage.
 
-        If the test fails, shrink the set of faults, and raise the test's exception with the failure
-        report attached as a note.
+        If the test fails, raise the test's exception with the failure report attached as a note.
+        Before that, shrink the set of faults, unless `kept` specifies the faults or the exception
+        is `CannotSimulate`.
         """
         __tracebackhide__ = True
         try:

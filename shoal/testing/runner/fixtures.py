@@ -33,8 +33,9 @@ class FixtureSnapshot:
     The objects are restored in place, because other code may refer to them.
 
     Args:
-        things: The objects to record, such as a test's fixtures. The snapshot includes the objects
-            that are reachable from these objects.
+        things: The objects to record, such as a test's fixtures. The snapshot also follows
+            references through collections, closures, mocks and user-defined objects, but not
+            through other objects of libraries.
     """
 
     def __init__(self, things: Iterable[object]) -> None:

@@ -1,4 +1,4 @@
-"""Runs seeds in parallel, by dividing them into one batch for each CPU core.
+"""Runs seeds in parallel, by dividing them into at most one batch for each CPU core.
 
 The calling process runs one batch, and child processes run the other batches. The children are
 forked, because a test cannot be pickled.

@@ -16,7 +16,7 @@ from shoal.testing.sim.world import World
 EVENTS_MAX: Final = 40
 
 #: `CONTEXT` is the number of events that a report shows before and after each important event.
-#: `CALLS` is the number of preceding store calls that the report shows.
+#: `CALLS` is the maximum number of store calls that the report shows before such an event.
 CONTEXT: Final = 2
 CALLS: Final = 4
 
@@ -75,7 +75,7 @@ def mark(trace: Trace, error: BaseException) -> None:
     The function looks for a word in the assertion's message that occurs in at least one and at most
     `RARE` output lines, and marks the lines that contain that word.
 
-    Do nothing if a check has already marked lines.
+    Do nothing if `trace.marked` already contains events, for example from a failed check.
     """
     if trace.marked:
         return
@@ -170,8 +170,8 @@ def moment(cluster: Cluster) -> float:
     """Estimate the virtual time at which a failed run went wrong.
 
     The estimate is the time of the last event that is marked as relevant to the failure. If no
-    event is marked, use the last event other than output or a store call, or else the end of the
-    run.
+    event is marked, it is the time of the last event that is neither output nor a store call. If
+    there is no such event after time 0, the estimate is the end of the run.
     """
     world = cluster._world  # noqa: SLF001
     events = world.trace.marked or [event for event in world.trace.events if _is_notable(event)]

@@ -1,4 +1,7 @@
-"""Connects the etcd client to a simulated etcd. Only the simulated etcd needs `protobuf`."""
+"""Connects the etcd client to a simulated etcd.
+
+The simulated etcd is imported on first use, so that other simulations do not need `protobuf`.
+"""
 
 from __future__ import annotations
 

@@ -6,7 +6,8 @@ The directory is a real temporary directory, so every library can use it. `Disk`
 - A file's content and current name are durable after `fsync` of the file.
 - A rename or deletion is durable after `fsync` of the directory.
 
-Directories themselves, and files that Python code did not open for writing, are always durable.
+Directories themselves are always durable. So are SQLite databases, files that were opened with
+`O_SYNC`, and files that Python code did not open for writing.
 """
 
 from __future__ import annotations
@@ -187,7 +188,7 @@ class Disk:
         listing[name], file.entry = file, (listing, name)
 
     def _listing(self, folder: Path) -> dict[str, _File]:
-        """Return the files of a directory whose names would survive a power cut, by name."""
+        """Return the entries of `folder` that would survive a power cut, as files by name."""
         inode = folder.stat().st_ino
         if inode not in self._listings:
             self._listings[inode] = {}
@@ -207,8 +208,8 @@ class Disk:
     def cut_power(self, rng: Random) -> list[str]:
         """Discard unsynced changes, and return a description of each loss.
 
-        With a probability of 0.5 the loss is only partial: unsynced renames survive, and so does a
-        prefix of each file's unsynced data.
+        With a probability of 0.5, only some changes are discarded: unsynced file creations, renames
+        and deletions survive, and so does a prefix of each file's unsynced data.
         """
         if not self._files:
             return []

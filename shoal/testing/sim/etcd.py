@@ -1,9 +1,10 @@
 """A simulated etcd cluster, behind the transport interface of the real client.
 
 A single `kvstore.dialects.etcd.Etcd` implements the keys, leases, watches and errors. Three
-simulated etcd members determine the cluster's availability. A member serves requests only if it is
-part of a quorum that has a leader. The loss of the leader causes an election, and a new leader
-renews all leases. A write in flight during a failure may be applied, lost or delayed.
+simulated etcd members determine the cluster's availability. A member serves requests other than
+watches only if it is part of a quorum that has a leader. The loss of the leader causes an election,
+and a new leader renews all leases. A write in flight during a failure may be applied, lost or
+delayed.
 """
 
 from __future__ import annotations
@@ -77,7 +78,7 @@ class EtcdCluster(ExternalStore):
                 exchange.fail(RpcError("UNAVAILABLE", _RESET))
 
     def share_fault(self, kind: str, at: float, host: str, seconds: float) -> None:
-        """Apply about half of the hosts' faults to an etcd member too; see `ExternalStore`.
+        """Possibly apply a host's fault to an etcd member too; see `ExternalStore.share_fault`.
 
         A "reset" fault also breaks the host's connections to etcd.
         """

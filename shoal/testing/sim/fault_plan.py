@@ -217,7 +217,7 @@ def _twice(world: World, host: Host, seconds: float, start: Start) -> bool:
 
 
 def _terminate(world: World, host: Host, seconds: float, start: Start) -> bool:
-    """Send SIGTERM, and SIGKILL if the process is still running after the grace period."""
+    """Send SIGTERM; after `seconds`, kill the process if it is still running, and restart it."""
     process = host.process
     if not host.runs or process.has_ended:
         return False
@@ -368,9 +368,11 @@ class FaultKind:
     """One kind of fault.
 
     Attributes:
-        text: The description in reports; a format string for the duration and `host`.
+        text: The format string that describes the fault in reports. Its arguments are the duration
+            and `host`.
         inject: Injects the fault.
-        seconds: The minimum and maximum duration of the fault, in seconds.
+        seconds: The minimum and maximum duration of the fault, in seconds; for the kind "clock",
+            the range of the clock offset.
         point: A trigger point, such as `BEFORE`. If set, the fault is not injected at its start
             time, but when a program next reaches that point.
     """

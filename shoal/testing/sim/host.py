@@ -126,7 +126,8 @@ class Host:
         clock: Seconds by which the host's `time.time()` is ahead of the simulation's time.
         disk: The simulated disk for the files that the program itself writes.
         disk_delay: The extra duration of each disk sync, in seconds.
-        directories: The state of Shoal's servers on this host, by their `directory` argument.
+        directories: The simulated data directories of Shoal's servers on this host, keyed by each
+            server's `directory` argument.
         is_off: Whether the host has no power.
         members: The names under which the process's members and nodes are registered in the
             simulated network.
@@ -156,7 +157,7 @@ class Host:
 
     @property
     def runs(self) -> bool:
-        """Whether the host's process is running."""
+        """Whether the host's process is not dead; still True after the program has returned."""
         return not self.process.is_dead
 
     @property
@@ -234,7 +235,7 @@ class Host:
 
     @property
     def is_here(self) -> bool:
-        """Whether the running code is on Shoal's I/O thread."""
+        """Whether the running code is on Shoal's I/O thread, or outside any simulated process."""
         here = HERE.get()
         return here is None or here is here.process.engine
 
@@ -272,7 +273,7 @@ class Host:
     def is_ambushed(self, point: str) -> bool:
         """Return whether a fault is armed at the trigger `point` and can affect this host.
 
-        No fault affects the test's own process, or a process that is dead.
+        An armed fault affects neither the test's own process nor a dead process.
         """
         process = self.process
         return point in self.world.ambushes and not (process.is_test or process.is_dead)

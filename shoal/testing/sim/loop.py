@@ -232,7 +232,7 @@ class Loop(BaseSelectorEventLoop):
         return task
 
     def wake(self, part: Part) -> None:
-        """Run the callbacks that were deferred while `part` was paused or blocked."""
+        """Schedule the callbacks that were deferred while `part` was paused or blocked."""
         self._ready.extend(part.waiting)
         part.waiting.clear()
 
@@ -289,8 +289,8 @@ class Loop(BaseSelectorEventLoop):
     def _handle_exception(self, _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """Fail the test if a callback or a protocol raises an unexpected error.
 
-        An error in the program that a fault can cause, such as an `OSError`, is ignored. If the
-        program has set its own exception handler, that handler receives the error instead.
+        If the program has set its own exception handler, that handler receives the error instead.
+        Otherwise the program's error is ignored if a fault can cause it, as with an `OSError`.
         Exceptions in tasks are left to the `Supervisor`.
         """
         error, handle = context.get("exception"), context.get("handle")
@@ -448,10 +448,10 @@ class Loop(BaseSelectorEventLoop):
     async def _accept_connection2(
         self, factory: Any, connection: Any, *args: Any, **options: Any
     ) -> None:
-        """Close a connection if its server was closed after accepting it.
+        """Set up an accepted connection, or close the connection if its server has since closed.
 
-        In that case, asyncio leaves a half-built transport, whose `ResourceWarning` could fail an
-        unrelated later test.
+        For a closed server, asyncio would leave a half-built transport, whose `ResourceWarning`
+        could fail an unrelated later test.
         """
         if any(isinstance(each, asyncio.Server) and not each.sockets for each in args):
             connection.close()

@@ -24,7 +24,7 @@ class Network(Cluster):
     Args:
         seed: The seed for delays and losses.
         on_output: Called with a member's name and each output of its state machine, except the
-            outputs that send gossip traffic.
+            outputs that send gossip traffic or Raft messages.
         on_message: Called when a Raft message arrives, with the receiving server's name and a tuple
             of the sender's server ID, the sender's cluster ID and the message.
     """

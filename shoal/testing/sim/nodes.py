@@ -1,7 +1,8 @@
 """Subclasses that run Shoal's real member and node code on the simulated network and disks.
 
-These classes replace only the sockets, files and threads. All other behaviour comes from the code
-of `shoal.member` and `shoal.node`.
+These classes replace the sockets, files and threads. They also change some settings, such as the
+heartbeat interval and the timeout of calls, and they implement the "watch" fault. The protocol
+logic is the code of `shoal.member` and `shoal.node`.
 """
 
 from __future__ import annotations

@@ -24,7 +24,8 @@ class Process:
         host: The name of the host.
         life: How many processes the host has started, including this one.
         clock: Seconds by which `time.time()` on this host is ahead of the simulation's time.
-        is_dead: Whether the process was killed or has failed. A dead process runs no code.
+        is_dead: Whether the process was killed, has failed or has ended through `leave`. A dead
+            process runs no code.
         has_ended: Whether the program has exited successfully. The process then runs no code.
         is_paused: Whether the process is suspended.
         blocked_until: The virtual time at which the last "block" fault, which blocks the program's
@@ -38,7 +39,8 @@ class Process:
         main_thread: The simulated thread that runs a synchronous program; None for an async one.
         main_task: The task that runs the program.
         tasks: The unfinished tasks that were created outside `asyncio.run`.
-        failed_tasks: The tasks that raised an exception, each with the time of the failure.
+        failed_tasks: The failed tasks whose exception may not have been retrieved, each with the
+            time of the failure.
         interruption: An exception to raise in the main thread, such as `SystemExit`.
         held: Functions that release the process's resources when it ends.
         handler: The exception handler that the program has set on its event loop.

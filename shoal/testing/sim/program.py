@@ -100,7 +100,7 @@ def fresh(main: Callable[..., Any], modules: Modules) -> Callable[..., Any]:
 
 
 def call(main: Callable[..., Any], given: Sequence[Any]) -> Any:
-    """Call a program with arguments; a program without parameters reads them from `sys.argv`."""
+    """Call `main` with `given`; if `main` has no parameters, it reads `sys.argv` instead."""
     taken = signature(main)
     first = next(iter(taken.parameters.values()), None)
     if first is not None and given and isinstance(given[0], str):
@@ -121,6 +121,8 @@ def call(main: Callable[..., Any], given: Sequence[Any]) -> Any:
 
 def arguments(main: Callable[..., Any], host: Host) -> tuple[Any, ...]:
     """Return the arguments for `main` on `host`, choosing each value by the parameter's name.
+
+    The arguments end before the first optional parameter whose name is not recognised.
 
     Raises:
         TypeError: The simulator has no value for a required parameter, because the parameter's name

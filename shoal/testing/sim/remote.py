@@ -1,8 +1,8 @@
 """The simulated Shoal and etcd clusters to which `shoal.connect` connects in a simulation.
 
 Each cluster has three servers, which run on separate hosts from the program. A cluster starts when
-a program first connects to it. About half of the faults that crash, pause or partition a host also
-affect one of these servers.
+a program first connects to it. About half of the faults that crash, pause or partition a host at a
+planned time also affect one of these servers. Faults that a program's action triggers do not.
 """
 
 from __future__ import annotations
@@ -53,10 +53,11 @@ class ExternalStore(ABC):
         return self._addresses.setdefault(address, self.names[len(self._addresses) % SERVERS])
 
     def share_fault(self, kind: str, at: float, host: str, seconds: float) -> None:
-        """Apply about half of the hosts' faults to one of this store's servers as well.
+        """Possibly apply a host's fault to this store's servers as well.
 
-        The fault's time determines whether a server is affected, and which server, so that replays
-        are deterministic. A fault of the kind "all" always kills all of the servers.
+        About half of the faults whose kind is in `_EFFECTS` affect one server. The fault's time
+        determines whether a server is affected, and which server, so that replays are
+        deterministic. A fault of the kind "all" always kills all of the servers.
         """
         del host
         number, is_spared = divmod(round(at * 1000), 2)
@@ -131,8 +132,9 @@ class ShoalCluster(ExternalStore):
 class SimulatedServers(ShoalServers):
     """The client for `shoal://` URLs, on the simulated network.
 
-    The address of a program's host reaches the member on that host. Any other address reaches a
-    separate simulated cluster of three servers (`ShoalCluster`).
+    The name or address of a program's host reaches the member on that host. `localhost` reaches the
+    caller's own host if that host runs a member or holds a server's data directory. Any other
+    address reaches a separate simulated cluster of three servers (`ShoalCluster`).
     """
 
     def __init__(self, name: str, url: Any, timeout: float, key: bytes | None, tls: Any) -> None:

@@ -52,7 +52,10 @@ class _Crash:
 
 
 class Supervisor:
-    """Runs a program on the simulated hosts, and restarts a process that exits with an error.
+    """Runs a program on the simulated hosts, and restarts or reports a process that fails.
+
+    A process is restarted if it exits with an error that a fault can cause, or with a nonzero exit
+    code other than `USAGE_ERROR`. Any other `Exception` fails the test.
 
     Args:
         world: The simulation that contains the hosts.
@@ -202,7 +205,9 @@ class Supervisor:
         """Raise `AssertionError` if a host is in a crash loop.
 
         A host is in a crash loop if its program started at least `CRASH_LOOP` times after the time
-        `since`, and each of those runs ended with the same type of error.
+        `since`, those runs ended with the same type of error, and the last crash was recent.
+        Connection errors, timeouts and `ShoalError` are tolerated once the program on another host
+        has finished, because the crashing program may depend on that host.
         """
         world = self._world
         has_finished = any(host.process.has_ended for host in world.programs())

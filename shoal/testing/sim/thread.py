@@ -57,7 +57,7 @@ class SimulatedThread(Generic[_T]):
         thread: The program's `Thread` object, not yet started; None for the main thread.
 
     Attributes:
-        has_ended: Set when the function has returned.
+        has_ended: Set when the function has returned or raised, or the thread was terminated.
         is_stopped: Whether the thread must never be resumed, like a daemon thread after its program
             has exited.
         runs_loop: Whether the thread is inside `asyncio.run` or `run_until_complete`.
@@ -155,7 +155,7 @@ class SimulatedThread(Generic[_T]):
         return wanted
 
     def _used(self) -> float:
-        """Return the thread's CPU time in seconds."""
+        """Return the thread's CPU time in seconds, or infinity if it cannot be measured."""
         ident = self._thread.ident
         if ident is None or not hasattr(time, "pthread_getcpuclockid"):  # not on macOS and Windows
             return inf
@@ -217,7 +217,8 @@ class SimulatedThread(Generic[_T]):
     def _check(self) -> None:
         """Raise `Killed` if the process has ended.
 
-        If the program keeps catching `Killed`, the exception is also raised from a trace function.
+        If the program keeps catching `Killed`, a `sys.settrace` function also raises the exception,
+        at varying lines of the program.
         """
         if self._is_over:
             if self._deaths > CATCHES_MAX:

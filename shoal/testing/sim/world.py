@@ -101,8 +101,8 @@ class World:
         injected: The number of faults of each kind that have taken effect.
         healed: The virtual time at which the last injected fault ends.
         duration: The virtual time at which the test returned.
-        dead_tasks: The number of unawaited tasks that ended with an error that a fault can cause,
-            and that therefore does not fail the test.
+        dead_tasks: The number of unawaited tasks that ended with an error that a fault can cause.
+            Such an error does not fail the test.
         conditions: For each condition passed to `sometimes`, by name, whether the condition has
             been true at least once.
         shared_files: The files outside the hosts' directories that programs have written.
@@ -194,7 +194,7 @@ class World:
             self.loop.wake(part)  # callbacks held back by a pause are discarded too
 
     def end(self) -> None:
-        """Kill all processes, and close the event loop."""
+        """Kill the program's processes, cancel all tasks, and close the event loop."""
         self.loop.is_ending = True
         for host in self.programs():
             if host.runs:
@@ -209,7 +209,10 @@ class World:
         return [host for host in self.hosts.values() if not host.process.is_test]
 
     def copies(self) -> dict[str, tuple[int, int]]:
-        """Return the applied index and the digest of each server's replica, by server name."""
+        """Return the applied index and the digest of each server's replica, by server name.
+
+        If the only store is a simulated etcd, the result is one placeholder entry.
+        """
         stores = {name: self.network.machines[name].store for name in self.members}
         if "etcd" in self.stores and not any(stores.values()):  # its members share one state
             return {"etcd": (0, 0)}

@@ -30,7 +30,9 @@ _FAILED: Final = b"\xff\xff\xff\xff"
 def audit(
     session: int, identities: Identities, request: tuple[int, bytes], code: int, response: bytes
 ) -> None:
-    """Write one audit log line for each operation in a client's write request.
+    """Write one audit log line for each change in a client's write request.
+
+    The `check` operations of a multi, and malformed requests, are not logged.
 
     `request` is the opcode and the body of the request. `code` is the ZooKeeper error code, or 0
     for success.

@@ -34,7 +34,7 @@ class Authentication:
 
     Attributes:
         identities: The client's `(scheme, ID)` pairs; the list is updated in place.
-        size: The total number of characters in the schemes and IDs of `identities`.
+        size: The approximate number of characters in the schemes and IDs of `identities`.
         is_sufficient: Whether the client has authenticated with a scheme in `enforce.auth.schemes`,
             or the server requires no authentication.
     """

@@ -1,8 +1,9 @@
 """Handles one client connection: performs the handshake, then processes requests in order.
 
-Reads and writes run without an asyncio task. Consecutive write requests are replicated together,
-and any later request waits until the local replica has applied them. Responses and watch events are
-buffered, so that all output that is ready at the same time is sent with one system call.
+Reads and writes run without an asyncio task, except for a read that `freshness` delays. Consecutive
+write requests are replicated together, and any later request waits until the local replica has
+applied them. Responses and watch events are buffered, so that output that is ready at the same time
+is sent with one system call, up to about `OUTPUT_SIZE_MAX` bytes.
 
 Source: ZooKeeper NIOServerCnxn.java, ZooKeeperServer.java (processConnectRequest, processPacket).
 """

@@ -1,12 +1,14 @@
 """Delays a read on a follower while the follower's log has an unapplied write to the same path.
 
 ZooKeeper does not guarantee that a read without `sync` reflects a write that another server has
-acknowledged, but the read nearly always does, and programs rely on that. ZooKeeper's leader sends a
-commit to all followers together. Raft's leader reports a commit to a follower only after that
-follower has acknowledged the entry, so the slower follower applies the write a round trip later. A
-follower normally receives the log entry before the writing client receives its response, so the
-follower can delay a read until the entry is committed. As in ZooKeeper, a read is likely, but not
-guaranteed, to see the write.
+acknowledged. In practice the read nearly always does, because ZooKeeper's leader sends a commit to
+all followers together, and programs rely on this behaviour.
+
+Shoal's Raft leader reports a commit to a follower only after that follower has acknowledged the
+entry. A follower that was not part of the quorum therefore applies the write a round trip later.
+However, such a follower normally receives the log entry before the writing client receives its
+response, so the follower can delay a read until the entry is applied. As in ZooKeeper, a read is
+likely, but not guaranteed, to see the write.
 """
 
 from __future__ import annotations
@@ -19,7 +21,8 @@ from shoal.zookeeper.ensemble import ZookeeperNode
 #: The maximum delay of a read, in seconds.
 DELAY_MAX: Final = 0.25
 
-#: The maximum number of unapplied log entries, and of their bytes, that are searched for one read.
+#: For each read, at most this many unapplied log entries, and this many payload bytes, are searched
+#: for the znode's path.
 ENTRIES_MAX, SIZE_MAX = 64, 1 << 16
 
 #: The number of digits that the server appends to the name of a sequential node.

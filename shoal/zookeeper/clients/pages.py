@@ -1,4 +1,4 @@
-"""The admin server: the four-letter commands as JSON, under `/commands/`.
+"""The admin server: serves monitoring commands as JSON, by default under `/commands/`.
 
 Source: ZooKeeper JettyAdminServer.java, Commands.java.
 """
