@@ -1,4 +1,4 @@
-"""`NodeCore`: the implementation of `shoal.Node`, which runs entirely on one event loop.
+"""`NodeCore`: the part of `shoal.Node` that does the work, entirely on one event loop.
 
 Applications use `shoal.Node`. The core owns a member's sockets and files. On a server, the core
 also owns the data directory and the store's connections. `NodeMachine` makes all decisions about
@@ -83,15 +83,17 @@ _PORT_ERRORS = {errno.EADDRINUSE, errno.EACCES}
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
 ROOM_INTERVAL = 2.0
 
-#: The types of state machine output that are passed to `StoreServer`, even if the gossip driver
-#: fetched the output after a timeout.
+#: The types of state machine output that belong to `StoreServer`. The gossip driver may also poll
+#: such an output, for example after a timer has fired, and the output is then passed on to
+#: `StoreServer`.
 _FOR_SERVICE: Final = SendMessage, Persist, Answered, SaveBootstrapState, RoleChanged, LeaderChanged
 
 
 class NodeCore(CoordinationAPI, MemberCore):
     """A node without a background thread, for code that runs on the node's own event loop.
 
-    Arguments and methods are the same as for `shoal.Node`.
+    The arguments are the same as for `shoal.Node`. Most methods are the same too, but `status` and
+    `replicated`, for example, exist only on `shoal.Node`.
 
     Attributes:
         replica: The class of the replicated state on a server. A subclass of `NodeCore` may
@@ -423,7 +425,8 @@ class NodeCore(CoordinationAPI, MemberCore):
     async def _return(self) -> None:
         """Restart the server once its full disk has free space again.
 
-        Until the restart, calls raise `NotRunning` with the disk error.
+        Until the restart, calls raise `NotRunning` with the disk error. The attempts end if a start
+        fails with an error for which `is_disk_broken` returns True.
         """
         reason = self._ended
         assert self._freeing is not None
@@ -525,7 +528,7 @@ def is_disk_full(error: BaseException) -> bool:
 
 
 def is_disk_broken(error: BaseException) -> bool:
-    """Return whether the cause of `error` is a disk or Raft log error other than a full disk."""
+    """Return whether an `OSError` or a `RaftError`, other than a full disk, caused `error`."""
     return isinstance(error.__cause__, (OSError, RaftError)) and not is_disk_full(error)
 
 

@@ -59,7 +59,9 @@ class LogSummary:
 
 
 def inspect(directory: Path) -> LogSummary:
-    """Verify and summarise the directory of a stopped server, without changing it.
+    """Verify and summarise the directory of a stopped server, without changing its data.
+
+    If a crash interrupted the replacement of the store directory, the replacement is completed.
 
     Raises:
         CannotStart: The directory has no store, its server is running, or it cannot be read.

@@ -33,7 +33,7 @@ OnResponse: TypeAlias = Callable[[Answer | ConnectionError], None]
 
 
 class Unsent(ConnectionError):
-    """The request was not sent; `__cause__` gives the reason."""
+    """The request was not sent; the message or `__cause__` gives the reason."""
 
 
 class ClientConnection(FramedConnection):
@@ -107,7 +107,8 @@ class ClientConnection(FramedConnection):
         """Send a request and return its response.
 
         Raises:
-            Unsent: The connection could not be established, so the request was not sent.
+            Unsent: The connection could not be established or was already closed, so the request
+                was not sent.
             ConnectionError: The connection was lost.
         """
         if not self._is_open.done() or self._is_open.exception() is not None:

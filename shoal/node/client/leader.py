@@ -60,8 +60,9 @@ class LeaderTracker:
     def choose(self, kind: RequestKind, last: str) -> str:
         """Return the server to contact; "" if none is known.
 
-        A read goes to the local server, unless the previous attempt already used the local server.
-        Any other request goes to the leader, or to a random server if the leader is unknown.
+        A read goes to the local server, if there is one and the previous attempt did not use it. In
+        all other cases, the request goes to the leader, or to a random server if the leader is
+        unknown.
 
         Args:
             kind: The kind of the request.

@@ -109,7 +109,8 @@ class LocalClient:
             pending.settle(result)
 
         def on_retry(work: Coroutine[Any, Any, bytes]) -> None:
-            # A task that is cancelled before its first step runs no cleanup.
+            # Call `abandon` from a done callback, because a task that is cancelled before its first
+            # step runs no cleanup code.
             self._continue(pending, work).add_done_callback(on_retry_done)
 
         def on_retry_done(_: object) -> None:

@@ -1,7 +1,8 @@
 """`PendingRequest`: a future-like object for a request, with less overhead than `asyncio.Future`.
 
-The request's done callback runs immediately, not in the next event-loop iteration. Responses to
-clients are therefore sent in one batch, and before any messages to other servers.
+The request's done callback runs immediately, not in the next event-loop iteration. The responses
+that such callbacks produce are therefore ready for the server's current flush, which sends them to
+the clients in one batch, before any messages to other servers.
 """
 
 from __future__ import annotations
@@ -73,7 +74,7 @@ class PendingRequest(Generic[T]):
         if not self._is_done:
             try:
                 result = self._read(outcome)
-            except Exception as error:  # noqa: BLE001 - it is the caller's
+            except Exception as error:  # noqa: BLE001 - the error is passed to the caller
                 self.end(None, error)
             else:
                 self.end(result, None)

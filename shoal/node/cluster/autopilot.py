@@ -2,13 +2,16 @@
 
 Given the state of Raft and of gossip, the autopilot returns the next change, or None.
 
-- A live server that is not in the configuration becomes a learner.
+- A live server that is not in the configuration becomes a learner, unless the server belongs to
+  another cluster or is in `Stage.LOOKING` (see `clone_detection`).
 - A learner that has caught up is promoted, if `Replica.may_vote` allows it. If a voter is dead, the
   learner replaces that voter. If the learner's member was a voter under another server ID before it
-  lost its disk, that old ID is replaced first. The promotion waits until every voter has either
-  responded or been declared dead, so that a replacement does not increase the number of voters.
+  lost its disk, that old ID is replaced first. While a voter is unresponsive and no voter has been
+  declared dead, the promotion waits for up to `SILENT_VOTER_TIMEOUT` seconds, so that the learner
+  can replace that voter instead of increasing the number of voters.
 - A server whose disk has lost entries, for example because an old copy was restored, is demoted to
-  a learner. The server is promoted again once it has the whole log.
+  a learner as soon as a majority of the other voters is reachable. The server is promoted again
+  once it has the whole log.
 - A server that has left is removed, and so is a dead learner. If a member has lost its disk, its
   old server ID is removed once the member is a voter under a new ID.
 
@@ -25,13 +28,13 @@ This rule also covers a server whose member has been reaped from the member list
 A dead server without a replacement remains a voter, because the server may return and its removal
 would reduce the cluster's fault tolerance. However, a dead voter is removed if the number of voters
 is even and at least four, because the smaller configuration tolerates the same number of failures.
-The number of voters becomes even if a replacement is promoted before the old server is known to be
-dead.
+The number of voters can become even, for example, if a replacement is promoted before the old
+server is known to be dead.
 
 If a `Roster` is given, the operator decides which servers vote. Only servers that the roster names
 as voters are promoted. A dead voter stays until the roster changes or the same member returns with
-a new disk. A voter that the roster no longer names is demoted or removed as soon as a majority of
-the remaining voters is reachable.
+a new disk. A voter that the roster no longer names as a voter is demoted or removed as soon as a
+majority of the remaining voters is reachable.
 
 Source: Raft dissertation 4.2; Consul's autopilot, which removes dead servers immediately.
 """
@@ -128,8 +131,8 @@ class Autopilot:
         # A new leader has not yet detected unresponsive servers, so count only the servers that
         # have acknowledged its entries.
         reachable = self._reachable(status) - {peer.id for peer in status.peers if not peer.match}
-        # Change unreachable servers first, because their removal never costs a vote. Change the
-        # leader last.
+        # Change unreachable servers first, because removing them leaves the number of reachable
+        # voters unchanged. Change the leader last.
         for id_ in sorted((*voters, *learners), key=lambda x: (x in reachable, x == status.id, x)):
             assignment = self._assignment(id_, servers)
             if assignment is Assignment.VOTER:
@@ -150,8 +153,9 @@ class Autopilot:
     def _may_join(self, known: ServerInfo) -> bool:
         """Return whether a server may be added to the Raft configuration.
 
-        The server must be alive, must have verified that no other server runs from a copy of its
-        data directory, and must not belong to another cluster.
+        The server must be alive, must not belong to another cluster, and must not be in
+        `Stage.LOOKING`, in which another server may be running from a copy of the same data
+        directory.
         """
         server = known.server
         is_ours = server.stage in (Stage.NEW, Stage.PLEDGED) or server.cluster == self._cluster

@@ -20,10 +20,11 @@ two clusters:
 
 Proof: assume that two clusters with a common server both elect a leader. Let the first cluster be
 the cluster with the lower ballot number. The common servers made both promises (rule 2), in ballot
-order (rule 1). No common server returned to the first promise, because every server of the second
-cluster made the second promise. No common server therefore started to bootstrap the first cluster.
-The common servers are a majority of the first cluster (rule 3), so the first cluster cannot have
-elected a leader.
+order (rule 1). None of them started to bootstrap the first cluster before making the second promise
+(rule 1). A common server could start afterwards only if another common server had already started
+(rule 2), so none can be the first to start. No common server therefore bootstraps the first
+cluster. The common servers are a majority of the first cluster (rule 3), so the first cluster
+cannot have elected a leader.
 
 Two disjoint sets of servers that have not discovered each other can each form a cluster, so
 `expect`, the number of servers needed to bootstrap, must be more than half of the servers that are
@@ -141,7 +142,10 @@ def next_bootstrap_state(
 
 
 def is_bootstrapped(servers: Mapping[str, ServerInfo]) -> bool:
-    """Return whether any known server already belongs to a cluster."""
+    """Return whether any known server is past the bootstrap, or is in `Stage.LOOKING`.
+
+    A server in `Stage.FOUNDING`, whose cluster has not had a leader yet, does not count.
+    """
     members = (Stage.MEMBER, Stage.REGRESSED, Stage.LOOKING)
     return any(known.server.stage in members for known in servers.values())
 
@@ -149,8 +153,8 @@ def is_bootstrapped(servers: Mapping[str, ServerInfo]) -> bool:
 def is_stuck(memory: BootstrapState, expect: int, servers: Mapping[str, ServerInfo]) -> bool:
     """Return whether bootstrap is blocked by missing servers of an earlier promise.
 
-    The result is True if at least `expect` servers are alive, but they do not include a majority of
-    the servers that an earlier promise names.
+    The result is True if at least `expect` live servers are ready to bootstrap, but they do not
+    include a majority of the servers that one of this server's promises names.
     """
     present = _present(expect, servers)
     return (

@@ -4,13 +4,14 @@ A server's ID is stored with its Raft log, so a server that runs from a copied d
 same ID as the original server. Both servers would vote and acknowledge entries under one ID, which
 violates Raft's safety. Two rules prevent this:
 
-1. A server that starts with existing data first checks for clones. The server advertises
-   `Stage.LOOKING`, and stays inactive in Raft until its first join attempt has finished.
-2. A server that sees another live, active member with its own ID becomes inactive immediately and
-   pings that member. If the member responds, one of the disks is a copy, and the server stays
-   inactive for the life of the process. If the other member is declared dead, the server becomes
-   active again. In that case the disk was not copied: the disk was moved, or the server's member
-   was renamed.
+1. A server that starts with existing data, and knows addresses of other members, first checks for
+   clones. The server advertises `Stage.LOOKING`, and stays inactive in Raft until its first join
+   attempt has finished or `DETECTION_TIMEOUT` seconds have passed.
+2. A server that sees another live, active member with the same server ID becomes inactive
+   immediately and pings that member. If the member responds, one of the disks is a copy, and the
+   server stays inactive for the life of the process. If the other member is declared dead, the
+   server becomes active again. In that case the disk was not copied: the disk was moved, or the
+   server's member was renamed.
 
 A copy that joins a running cluster therefore stays inactive. The original server continues, because
 it ignores members in `Stage.LOOKING`. If both servers were active before their networks were

@@ -301,7 +301,8 @@ class NodeMachine(SerfAgent):
         """If this server is the leader, transfer leadership before the server stops.
 
         Without the transfer, the other servers would wait for an election timeout. In a two-server
-        cluster, the remaining server could never be elected.
+        cluster, the remaining server could not win an election, because it needs the vote of the
+        stopped server.
         """
         store = self.store
         if (
@@ -322,7 +323,7 @@ class NodeMachine(SerfAgent):
         return number
 
     def leave(self, now: float) -> None:
-        """Leave the cluster. The next leader removes this server from the configuration."""
+        """Leave the cluster. The leader then removes this server from the Raft configuration."""
         self.hand_over(now)
         super().leave(now)
 

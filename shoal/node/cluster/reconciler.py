@@ -71,8 +71,9 @@ class Reconciler:
         Only the live voter with the lowest ID starts this election, and only if a majority of the
         voters is alive.
 
-        Gossip discovers the live servers before Raft's election timers expire. If this election
-        fails, Raft's election timers start the next election.
+        The early election saves time, because gossip usually discovers the live servers before
+        Raft's election timers expire. If the early election fails, Raft's election timers start the
+        next election.
         """
         store = self._store
         if store.raft.role is not raft.Role.FOLLOWER:
@@ -93,7 +94,7 @@ class Reconciler:
                 store.campaign(now)
 
     def _change_membership(self, servers: Mapping[str, ServerInfo], now: float) -> None:
-        """Propose the autopilot's next configuration change; a later call retries a failure."""
+        """Propose the autopilot's next configuration change; a later call retries if needed."""
         status = self._store.raft.status()
         changed_at = status.configuration_index
         if changed_at > self._confirmed and self._store.confirm_change(now):

@@ -26,7 +26,7 @@ class Stage(Enum):
     """A server's progress in joining a cluster; the value is the string in the tag."""
 
     NEW = "new"
-    """The server belongs to no cluster."""
+    """The server belongs to no cluster, and has not promised to bootstrap one."""
     PLEDGED = "pledged"
     """The server has promised to bootstrap a cluster with a specific set of servers."""
     FOUNDING = "founding"
@@ -39,7 +39,10 @@ class Stage(Enum):
     The server must catch up as a learner before it votes again.
     """
     LOOKING = "looking"
-    """The server is checking that no other server runs from a copy of its data directory."""
+    """The server is inactive in Raft, because another server may run from a copy of its data.
+
+    The server is still checking for such a clone, or has found one; see `clone_detection`.
+    """
 
 
 class ServerTag(NamedTuple):
@@ -55,7 +58,7 @@ class ServerTag(NamedTuple):
         ballot: The ballot number of the server's latest promise to bootstrap a cluster; 0 if there
             is none.
         takes_tls: Whether the port accepts encrypted connections. The flag is encoded as a leading
-            0 in the port number, which older servers ignore.
+            0 in the port number; older servers ignore the leading 0.
         has_objects: Whether the server runs replicated objects. The flag is encoded as a leading 0
             in `expect`.
 

@@ -1,8 +1,8 @@
 """Replicated objects: an application's own classes as replicated state machines.
 
 A command is a call of a `@shoal.writes` method. Commands use the same Raft log and Raft client
-sessions as the key-value store. The I/O thread does not execute commands, and only checks that a
-command is not a duplicate. Each object has a dedicated thread that executes its commands, so that
+sessions as the key-value store. The I/O thread validates commands and filters out duplicates, but
+does not execute commands. Each object has a dedicated thread that executes its commands, so that
 slow code delays neither Raft nor the store.
 
 | module | purpose |

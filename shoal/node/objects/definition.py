@@ -34,13 +34,15 @@ def writes(method: Any = None, /, *, raises: Raises = ()) -> Any:
     """Mark a method as a command, which is replicated in the log and runs once on every server.
 
     The method must be deterministic, so use `command_time` and `command_random` for time and
-    randomness. The decorator returns the original method, so the class also works without a
-    cluster.
+    randomness. After a restart, a server rebuilds its copy of the object by replaying the commands
+    that follow its last snapshot. The decorator returns the original method, so the class also
+    works without a cluster.
 
     Args:
         method: The method, when the decorator is used without arguments.
         raises: The application's exception classes that the method may raise. The caller receives
-            these exceptions with their original type, instead of as `MethodFailed`.
+            these exceptions with their original type, instead of as `MethodFailed`. An instance of
+            an unlisted subclass arrives as an instance of its nearest listed base class.
     """
     return _decorate(method, raises, is_write=True)
 
@@ -55,7 +57,8 @@ def reads(method: Any = None, /, *, raises: Raises = ()) -> Any:
     Args:
         method: The method, when the decorator is used without arguments.
         raises: The application's exception classes that the method may raise. The caller receives
-            these exceptions with their original type, instead of as `MethodFailed`.
+            these exceptions with their original type, instead of as `MethodFailed`. An instance of
+            an unlisted subclass arrives as an instance of its nearest listed base class.
     """
     return _decorate(method, raises, is_write=False)
 
@@ -125,8 +128,8 @@ class Method:
         ]
         arguments = msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True)
         self._arguments: Decoder[Any] = Decoder(arguments)
-        # The results of a batch must fit in one response, so batch fewer calls if a result can be
-        # larger than a number.
+        # The results of a batch must fit in one response, so a batch holds fewer calls unless the
+        # result type is None, bool, int or float.
         self.calls_max = 128 if hints["return"] in _NUMBERS else 8
         self.result: Decoder[Any] = Decoder(hints["return"])
 

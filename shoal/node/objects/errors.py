@@ -6,14 +6,20 @@ from shoal.errors import Refused, ShoalError
 
 
 class NotDeployed(Refused):
-    """The call was not executed, because a server lacks the class or the method."""
+    """The call was not executed, typically because a server lacks the class or the method.
+
+    The message gives the reason. For example, a server's version of the method may not accept the
+    arguments.
+    """
 
 
 class MethodFailed(ShoalError):
     """A replicated method raised an exception that is neither built in nor listed in `raises=`.
 
-    This error is also raised if the method's result does not match its annotation. In both cases
-    the method has run, and its changes to the object are not rolled back.
+    This error also replaces an exception that cannot be raised again in the caller, such as
+    `StopIteration` or `SystemExit`, and is raised if the method's result does not match its
+    annotation. In all these cases the method has run, and its changes to the object are not rolled
+    back.
 
     Attributes:
         type_name: The qualified name of the original exception's class.

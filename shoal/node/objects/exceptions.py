@@ -1,6 +1,7 @@
 """Encodes a replicated method's exception on the server, and rebuilds it for the caller.
 
-Decoding never imports a module, because the exception's class name comes from another process.
+Decoding never imports a module, because the exception's class name comes from another process and
+is not trusted.
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ _SIZE_MAX: Final = 1 << 16
 class _Raised(msgspec.Struct, array_like=True):
     """An encoded exception.
 
-    `declared` is the name of the exception's nearest base class that is listed in `raises=`.
-    `declared` is "" if no base class is listed.
+    `declared` is the name of the first class in the exception's method resolution order that is
+    listed in `raises=`. `declared` is "" if none of those classes is listed.
     """
 
     type_name: str

@@ -126,16 +126,18 @@ class Replicated(Generic[_T]):
     ) -> _R:
         """Call a method, and return its result or raise its exception.
 
-        A `@shoal.writes` method runs exactly once on every server. A `@shoal.reads` method runs on
-        one server, and is linearizable.
+        A call of a `@shoal.writes` method is applied exactly once to every server's copy of the
+        object. A `@shoal.reads` method runs on one server, and is linearizable.
 
         Raises:
             TypeError: The method is not decorated with `writes` or `reads`, or the arguments do not
                 match its annotations.
-            NotDeployed: A server lacks the class or the method; nothing was executed.
+            NotDeployed: A server lacks the class or the method, or cannot execute the call for
+                another reason; nothing was executed.
             MethodFailed: The method raised an exception that is neither built in nor listed in the
                 decorator's `raises=`.
-            ResponseTooLarge: The method ran, but its result is too large.
+            ResponseTooLarge: The method ran, but its result is too large, or the server had
+                discarded the result before the call was retried.
             NoAnswer: No server responded within the node's timeout; nothing was changed.
             OutcomeUnknown: The timeout expired, and the command may have run or may still run.
         """

@@ -1,6 +1,7 @@
 """One server's copy of one replicated object.
 
-All methods of the copy run on the object's dedicated thread, in log order.
+The methods of the application's class run on the object's dedicated thread, and commands run in log
+order.
 
 If the server's code lacks the class, a method or a migration that the object needs, the copy stops
 executing entries. The copy retains its state and all later entries (the backlog), and includes both

@@ -85,7 +85,8 @@ class _Shape:
             encoded in one piece.
         batch: The type as which one batch is decoded; the annotation itself if `container` is None.
         item: The type of the container's items.
-        keys: `set[K]`, where `K` is the key type of a mapping, and `Any` for other types.
+        keys: The type `set[K]`. `K` is the key type if the container is a mapping, and `Any`
+            otherwise.
     """
 
     def __init__(self, annotation: Any) -> None:
@@ -344,7 +345,7 @@ def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:
 
 
 def canonical(value: Any) -> bytes:
-    """Return a canonical encoding of `value`: equal values give equal bytes in every process."""
+    """Encode `value` with sets and dictionaries sorted, so every process gets the same bytes."""
     try:
         return _SORTING.encode(value)
     except TypeError:  # keys or elements that msgspec cannot sort

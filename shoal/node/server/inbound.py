@@ -1,8 +1,9 @@
 """An inbound connection from a server or a client, with its resource limits.
 
-A new connection must complete the handshake within `HANDSHAKE_TIMEOUT` seconds. If the cluster has
-an encryption key, only peers that hold the key can complete the handshake. `ConnectionLimiter`
-enforces the limits that apply across connections.
+A new connection must complete the handshake within `HANDSHAKE_TIMEOUT` seconds. If the server uses
+TLS, a peer needs the cluster's encryption key or a trusted certificate to complete the handshake,
+unless `TlsPolicy` allows that peer to connect in plaintext. `ConnectionLimiter` enforces the limits
+that apply across connections.
 """
 
 from __future__ import annotations
@@ -64,7 +65,7 @@ class Host(Protocol):
     def submit(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
         """Start a request, and return a request number that can be passed to `forget`.
 
-        `reply` is called once with the response.
+        `reply` is called once with the response, unless the request is abandoned first.
         """
 
     def forget(self, number: int) -> None:

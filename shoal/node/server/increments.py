@@ -1,4 +1,4 @@
-"""Rewrites concurrent increments of a counter so that each succeeds on its first attempt.
+"""Rewrites concurrent increments of a counter so that each normally succeeds without a retry.
 
 An increment is a compare-and-swap whose condition contains the counter value that the client
 expects. Before proposing an increment, the leader predicts the counter's value after all entries

@@ -59,7 +59,10 @@ class ConnectionLimiter:
         self._parts_size = 0
 
     def entered(self, connection: Limited) -> None:
-        """Register a new connection, and evict others if a limit is exceeded."""
+        """Register a new connection, and evict others if a limit is exceeded.
+
+        If file descriptors have almost run out and no connection is idle, close the new connection.
+        """
         self._strangers[connection] = self._loop.time()
         self._evictor.check()
         files = files_max()

@@ -186,10 +186,10 @@ class InlineLogWriter(LogWriter):
 
     Use this class only if the server is the only node in its process.
 
-    Handing a write to a thread takes longer than a fast write, especially on a shared CPU. If the
-    disk stalls, one write blocks the event loop, as if the process were paused. After that, the
-    writer thread handles all writes until the disk is fast again. Snapshots are always written by
-    the thread.
+    On a fast disk, handing a write to a thread takes longer than the write itself, especially on a
+    shared CPU. If the disk stalls, one write blocks the event loop, as if the process were paused.
+    After that, the writer thread handles all writes until the disk is fast again. Snapshots and the
+    bootstrap state are always written by the writer thread.
     """
 
     def __init__(self, *arguments: Any) -> None:

@@ -24,7 +24,8 @@ from shoal.node.wire.messages import Hello, encode_hello
 from shoal.node.wire.tls import TlsStream
 
 #: Seconds for which a server's store port must be unreachable before a warning is logged. This time
-#: is long enough for gossip to suspect a crashed server, for which no warning is logged.
+#: is long enough for gossip to suspect a crashed server. No warning is logged for a suspected
+#: server.
 UNREACHED: Final = 5.0
 
 
