@@ -60,7 +60,8 @@ class Entry(NamedTuple):
         mod_revision: The revision of the last change to the key. A compare-and-swap (a command's
             `cas` field) compares its expected revision with this value.
         version: Number of revisions that changed the key since its creation, starting at 1.
-        lock_count: Number of times that the key has been locked since its creation.
+        lock_count: Number of times that the key has been locked since its creation. With
+            `Config.writes_reset_locks`, a `Put` resets the count to 0.
         lock_session: The ID of the session that holds the key's lock, or "" if the key is not
             locked.
         lock_revision: The revision at which the current lock was acquired, or 0 if the key is not

@@ -1,9 +1,9 @@
-"""The exceptions of this package. A call that raises one of them has changed nothing.
+"""The exceptions of this package. A call that raises one of them has not changed the store.
 
 A command from a replicated log never raises an exception when it fails. The command returns a
-`Refusal` (see `kvstore.refusals`), which is the same on every replica. An exception means that the
-calling program made a mistake, or that a direct read, such as `Store.get`, requested a revision
-that is not available.
+`Refusal` (see `kvstore.refusals`), which is the same on every replica. An exception reports a
+mistake in the calling program, too many watches, invalid input (such as a corrupt snapshot), or a
+direct read, such as `Store.get`, at a revision that is not available.
 """
 
 from __future__ import annotations

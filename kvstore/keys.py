@@ -3,9 +3,9 @@ r"""Key order (by code point), prefix ranges and hidden keys.
 A server built on a store often has internal state, such as counters, a catalog or tokens, that must
 be replicated with the store. The server can store its internal state under hidden keys. A hidden
 key begins with NUL and must be inside a directory, such as "\0catalog/nodes/web-1". Hidden keys
-support every operation. However, hidden keys are excluded from range operations, watches,
-blocking-query indexes and quotas that cover the whole store (the prefix "", or a range that starts
-at "").
+support every operation. However, selecting the whole store (the prefix "", or a range that starts
+at "") does not select hidden keys. This rule applies to range operations, watches, blocking-query
+indexes and quotas.
 
 >>> from kvstore import Put, Store, Txn
 >>> store = Store()

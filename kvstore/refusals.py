@@ -1,8 +1,9 @@
 """Refusals: results that describe why a command failed.
 
 A refusal is the same on every replica. A refused command changes nothing in the store except the
-last applied log index and the logical clock. Each refusal has a stable `code` for programs, and
-`str()` returns an explanation.
+last applied log index and the logical clock. (With `Config.history_age`, advancing the clock can
+also compact old history.) Each refusal has a stable `code` for programs, and `str()` returns an
+explanation.
 """
 
 from __future__ import annotations
@@ -264,7 +265,10 @@ class Future(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class TooLarge(Refusal):
-    """A key, a value or a list is larger than the configuration allows.
+    """A key, a value or a list is larger than the store allows.
+
+    `TooLarge` also replaces another refusal that is too large to return (see `answer_max` in
+    `Store.apply`).
 
     Attributes:
         what: A description of the item that is too large.
@@ -406,6 +410,9 @@ class Malformed(Refusal):
 class Unsupported(Refusal):
     """The store does not recognise this command, or `Config.feature_level` is too low for it.
 
+    The store also returns this refusal for a command that is not allowed inside a transaction, and
+    for a configuration whose feature level is higher than this release supports.
+
     Attributes:
         kind: The name of the unsupported command type or feature.
         reason: Why the command is unsupported.
@@ -444,11 +451,12 @@ class TxnError(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class TxnFailed(Refusal):
-    """A transaction had no effect, because at least one of its operations was refused.
+    """A transaction had no effect, because an operation or the whole transaction was refused.
 
     Attributes:
-        errors: A `TxnError` for each failed operation, in execution order. An operation may have
-            failed only because an earlier operation failed.
+        errors: A `TxnError` for each failed operation, in execution order. A later error can be a
+            consequence of an earlier one. The list is truncated if it would exceed the `answer_max`
+            that was passed to `Store.apply`.
     """
 
     code = "txn_failed"

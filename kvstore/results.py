@@ -103,8 +103,8 @@ class Fencing:
     Attributes:
         key: The key of the lock.
         lock_count: Number of times that the lock has been acquired since its key was created.
-            Deleting the key resets the count, so if the key may be deleted, compare `revision`
-            instead to determine which holder is later.
+            Deleting the key resets the count, and so does a `Put` if `Config.writes_reset_locks` is
+            set. To determine which holder is later, compare `revision` instead.
         session: The session that holds the lock.
         revision: The revision at which the lock was acquired. The revision increases with every
             acquisition, regardless of how the previous lock was released and even if the key was
@@ -227,8 +227,8 @@ class RangeOk:
         filtered: Whether keys were omitted because the caller lacks permission to read them; always
             false for an anonymous caller. Like Consul's header X-Consul-Results-Filtered-By-ACLs,
             this flag reveals that such keys exist.
-        deleted: The keys that were deleted after the revision `include_deleted_since`, in order,
-            each paired with the revision of its deletion.
+        deleted: The keys that were deleted after the revision in the command's
+            `include_deleted_since`, in order, each paired with the revision of its deletion.
         expiries: A (key, expiry time) pair for each returned key that has a TTL; empty for a read
             at a past revision. The time is in milliseconds on the store's logical clock.
     """
@@ -415,10 +415,10 @@ class Ok:
 
 @attrs.frozen
 class AnswerTooLarge(Ok):
-    """The command succeeded, but its result exceeded `answer_max` and was omitted.
+    """The command succeeded, but its result was too large and was omitted.
 
     Attributes:
-        limit: The maximum result size in bytes, as passed in `answer_max`.
+        limit: The maximum result size in bytes, as passed to `Store.apply` in `answer_max`.
     """
 
     limit: int
@@ -459,9 +459,9 @@ class Applied:
 
     Attributes:
         index: The log index at which the command was applied.
-        changed: Whether the command advanced the store's revision.
+        changed: Whether the command changed at least one key.
         result: The command's result, which may be a refusal.
-        changes: The command's changes, in order; at most one change for each key.
+        changes: The command's changes, in order; at most one change for each key in each revision.
     """
 
     index: int

@@ -6,8 +6,9 @@ snapshot.py turns the rows into bytes.
 A `View` is the store's state as of one applied log index. Creating a view takes microseconds at any
 store size, and its contents stay fixed while writes continue. The view reads each key as of the
 view's revision, using the store's change history. The store does not free the changes that an open
-view needs. All sections except "entries", "directories" and "changes" are copy-on-write: before the
-store modifies a row, the store saves the old row for each open view.
+view needs. The "marks" section is copied when the view is opened. The remaining sections, other
+than "entries" and "changes", are copy-on-write: before the store modifies a row, the store saves
+the old row for each open view.
 
 `View.batches()` yields the state in the following sections. The rows of each section have a
 canonical order, so two replicas at the same index export the same rows.
@@ -28,11 +29,12 @@ canonical order, so two replicas at the same index export the same rows.
     "marks"       (clock, sequence): the total number of changes at a logical time, ascending;
                   empty unless `Config.history_age` is set
     "changes"     (revision, key, new, old, cause, link), by sequence, without gaps, from the first
-                  change above the floor. `new` is an "entries" row, or None for a deletion. `old`
-                  is None if the key was absent. If this section contains the change that wrote the
-                  replaced entry, `old` is that change's sequence number. In all other cases, `old`
-                  is the replaced entry as an "entries" row. For a creation, `link` is the sequence
-                  number of the key's previous deletion; otherwise `link` is -1.
+                  change after the oldest readable revision (`Store.floor`). `new` is an "entries"
+                  row, or None for a deletion. `old` is None if the key was absent. If this section
+                  contains the change that wrote the replaced entry, `old` is that change's sequence
+                  number. In all other cases, `old` is the replaced entry as an "entries" row. For a
+                  creation, `link` is the sequence number of the key's previous deletion, if that
+                  deletion has not been compacted; otherwise `link` is -1.
 
 Rows consist of str, bytes, int, None and tuples (except for policies, roles and tokens).
 `View.header` is a flat dict of str to int, str, bool or None. The header contains the names in
@@ -370,7 +372,10 @@ class View:
 
 
 def config_scalars(config: Config) -> dict[str, Scalar]:
-    """Return the fields of `config` for a snapshot header, each name prefixed with "config."."""
+    """Return the fields of `config` for a snapshot header, each name prefixed with "config.".
+
+    `counted_from` and `writes_reset_locks` are omitted unless they are set.
+    """
     scalars: dict[str, Scalar] = {}
     for name, value in attrs.asdict(config).items():
         if name in {"counted_from", "writes_reset_locks"} and not value:

@@ -129,8 +129,8 @@ class FrameReader:
     def feed(self, data: bytes) -> Iterator[Frame]:
         """Add `data` to the stream, and yield each completed payload with its tag.
 
-        The last item has the tag `FOOTER`, and contains the footer's payload without the leading
-        SHA-256 hash.
+        The last item of the whole stream has the tag `FOOTER`, and contains the footer's payload
+        without the leading SHA-256 hash.
 
         Raises:
             DecodeError: The stream is invalid; the error's `reason` is `malformed`, `unsupported`,

@@ -1,8 +1,8 @@
 """Validates a snapshot's "entries" rows in bulk, because these rows dominate the restore time.
 
-Rows are checked column by column, which takes one call into C per thousand rows instead of a dozen
-comparisons per row. The checks are the same as in `imported_rows.read_record`, plus a check of the
-key order.
+Rows are checked column by column, so each check is one call to a built-in function for a whole
+batch of rows, instead of one Python comparison per row. The checks are the same as in
+`imported_rows.read_record`, plus a check of the key order.
 """
 
 from __future__ import annotations

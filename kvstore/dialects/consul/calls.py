@@ -1,4 +1,4 @@
-"""Runs commands and reads with a token's permissions; converts refusals to Consul's errors."""
+"""Runs commands and queries with a token's permissions; converts refusals to Consul's errors."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _FALSE: Final = (CasMismatch, Held, Delayed, NotHeld)
 
 
 class Calls:
-    """Base class that runs commands and reads on a store with the permissions of one token.
+    """Base class that runs commands and queries on a store with the permissions of one token.
 
     Attributes:
         store: The store.
@@ -78,7 +78,10 @@ def accepted(result: Result) -> Result:
 
 
 def words_of(refusal: Refusal) -> str:
-    """Return Consul's message for a refusal, or `str(refusal)` if Consul has no equivalent."""
+    """Return Consul's message for a `Denied`, `NoSession` or `BadTtl` refusal.
+
+    For any other refusal, return `str(refusal)` with the prefix "kvstore: ".
+    """
     match refusal:
         case Denied():
             return "Permission denied"

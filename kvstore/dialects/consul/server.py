@@ -1,8 +1,9 @@
 """A Consul server without a network: keys, transactions, blocking queries and sessions.
 
 Use this module to port a program from Consul, or to replace Consul in tests. Responses, status
-codes and messages match Consul 1.10; the package docstring lists the differences. Time advances
-with the `now` (milliseconds) of each call, and sessions expire only when you call `tick`.
+codes and messages match Consul 1.10; the package docstring lists the differences. The store's clock
+advances with the `now` argument (in milliseconds) of each write and of `tick`, and sessions expire
+only when you call `tick`. The timeouts of blocking queries use a separate clock, in seconds.
 
 Source: Consul agent/kvs_endpoint.go, agent/session_endpoint.go, agent/txn_endpoint.go,
 agent/consul/state/kvs.go and txn.go.
@@ -35,8 +36,9 @@ class Consul(Sessions):
 
     Args:
         store: A store created with `CONFIG`, or None to create a new store.
-        token: The accessor ID of the token for all calls, or None for the anonymous token. Several
-            `Consul` objects may share one store.
+        token: The accessor ID of the token whose permissions apply, or None for the anonymous
+            token. `session_info` and `session_list` do not check permissions. Several `Consul`
+            objects, each with its own token, may share one store.
 
     >>> consul = Consul()
     >>> consul.kv_put("web/port", b"80")
@@ -98,7 +100,8 @@ class Consul(Sessions):
 
         Raises:
             ConsulError: `key` is empty, more than one of `cas`, `acquire` and `release` is given,
-                the session is unknown, the value is too large, or the token lacks permission.
+                the session in `acquire` is unknown, the key or the value is too large, or the token
+                lacks permission.
         """
         _check_key(key)
         _check_flags(cas=cas, acquire=acquire, release=release)

@@ -49,8 +49,9 @@ class Sessions(Calls):
                 command.
 
         Raises:
-            ConsulError: The node or a check is not registered, a check is critical, the TTL is out
-                of range, or the token lacks permission.
+            ConsulError: `node` is empty, `behavior` is invalid, the node or a check is not
+                registered, a check is critical, the TTL is out of range, or the token lacks
+                permission.
         """
         if behavior not in ("release", "delete"):
             raise ConsulError(500, f"Invalid Behavior setting '{behavior}'")

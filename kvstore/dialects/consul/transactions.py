@@ -76,8 +76,8 @@ _OPERATIONS: Final[Mapping[Verb, Callable[[KVOp], Operation]]] = {
 }
 
 
-# This check always fails, because no key has this name. It replaces a malformed operation, so that
-# the other operations still run and report their errors.
+# This check always fails, because no key has this name. The check replaces a malformed operation,
+# so that the other operations still run and report their errors.
 _NEVER: Final = Check("\0consul/never")
 
 
@@ -150,7 +150,8 @@ def answer(operations: Sequence[KVOp], result: TxnOk | TxnFailed) -> TxnAnswer:
         return TxnAnswer(tuple(pairs))
     errors: dict[int, TxnError] = {}
     for error in result.errors:
-        # Only a quota refuses a transaction as a whole, and Consul has no quotas.
+        # An empty path means that a store quota refused the whole transaction. Consul has no
+        # quotas, so the error is reported for the first operation.
         place = error.path[1] if error.path else 0
         assert isinstance(place, int)
         errors.setdefault(place, TxnError(place, _words(operations[place], error.refusal)))

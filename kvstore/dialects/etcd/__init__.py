@@ -12,8 +12,8 @@ True
 
 A store created with `CONFIG` numbers revisions consecutively, as etcd does, instead of using log
 indexes (see `Config.counted_from`). A store created with another configuration switches permanently
-to consecutive revisions at the first write through `Etcd`. Revisions created after the switch are
-greater than every log index that the store had applied before.
+to consecutive revisions at the first write or transaction through `Etcd`. Revisions created after
+the switch are greater than every log index that the store had applied before.
 
 The dialect differs from etcd 3.4 in these ways:
 
@@ -24,7 +24,7 @@ The dialect differs from etcd 3.4 in these ways:
   undefined;
 - a watch that starts at a future revision gets no progress notification before that revision, as in
   etcd 3.5;
-- generated lease IDs are sequential, not random.
+- generated lease IDs are derived from the log index and are not random.
 """
 
 from __future__ import annotations

@@ -5,9 +5,9 @@ messages match etcd 3.4; the package docstring lists the differences. The store'
 the `now` argument (in milliseconds) of each call, and leases expire when `Etcd.tick` is called.
 
 All the state that etcd would replicate through Raft is kept in the `Store`, not in the `Etcd`
-object. The store numbers revisions consecutively, and etcd's compacted revision is
-`Store.floor + 1`. Several `Etcd` objects therefore respond identically, whether they share one
-store or use replicas or restored copies of that store.
+object. For example, the store itself numbers revisions consecutively, and after a compaction etcd's
+compacted revision is `Store.floor + 1`. Several `Etcd` objects with the same options therefore
+respond identically, whether they share one store or use replicas or restored copies of that store.
 """
 
 from __future__ import annotations
@@ -95,7 +95,8 @@ class Etcd:
 
     Args:
         store: A store created with `CONFIG`, or None to create a new store. A store with another
-            configuration switches to consecutive revisions at the first write through an `Etcd`.
+            configuration switches to consecutive revisions at the first write or transaction
+            through an `Etcd`.
         lease_ttl_min: Minimum lease TTL in seconds, 1 or more. A shorter TTL is raised to this
             value.
         progress_interval: Milliseconds after which an idle watch that was created with
@@ -164,7 +165,7 @@ class Etcd:
 
         The caller must post-process the result, as `range_response` does, in two cases: if the
         request sets `count_only`, and if the request has a `limit` and a `sort_target` other than
-        KEY but no `sort_order`.
+        KEY but no `sort_order` and no revision filter.
 
         Raises:
             EtcdError: In the same cases as `range`.
@@ -194,7 +195,7 @@ class Etcd:
         """Delete a key or a range of keys, and create one new revision if any key was deleted.
 
         Raises:
-            EtcdError: The key is empty.
+            EtcdError: The key is empty, or the request is too large.
         """
         requests.check(request, self.max_txn_ops, self.max_request_bytes)
         result = _expect(DeleteOk, self._apply(command_of(request), now))
@@ -309,7 +310,9 @@ class Etcd:
     def watched(self) -> tuple[WatchStream, ...]:
         """Return the watch streams that have received new events or progress since the last call.
 
-        A server with many streams needs to poll only the returned streams after each change.
+        A server with many streams needs to poll only the returned streams after each change. Call
+        this method before polling any stream: `WatchStream.poll` also dispatches the new changes to
+        all streams, and this method then returns no streams until the store or the time changes.
         """
         return self._hub.distribute()
 

@@ -111,7 +111,11 @@ class WatchHub:
         del self._streams[number]
 
     def distribute(self) -> tuple[WatchStream, ...]:
-        """Mark the watches that have new events or progress as ready, and return their streams."""
+        """Mark the watches that have new events or progress as ready, and return their streams.
+
+        Return no streams if, since the last call, no key has changed, the time has not changed,
+        and no watch has started.
+        """
         present = self.store.state.tree.history.sequence, self.now
         if present == self._seen:
             return ()
@@ -246,7 +250,8 @@ class WatchStream:
         Args:
             watch: The watch ID.
             is_denied: Whether the watch is cancelled because the client has lost read permission.
-                If true, the watch's unreported changes are dropped.
+                If true, the watch's unreported changes are dropped, except those that are already
+                in queued responses.
         """
         if not is_denied:
             self.take_all()
@@ -258,9 +263,9 @@ class WatchStream:
     def progress(self) -> None:
         """Queue all unreported changes, then a progress notification with the current revision.
 
-        The notification is omitted while any watch of the stream has a start revision in the
-        future. If the notification were sent, a reconnecting client would resume such a watch from
-        the notification's revision, which is earlier than the requested start revision.
+        The notification is omitted while any watch of the stream has a start revision greater than
+        the next revision. If the notification were sent, a reconnecting client would resume such a
+        watch from the notification's revision, which is earlier than the requested start revision.
 
         Raises:
             ValueError: The stream is closed.

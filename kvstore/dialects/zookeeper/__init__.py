@@ -5,15 +5,17 @@ responses.
 
 The dialect differs from ZooKeeper 3.8 in these ways:
 
-- "/zookeeper" does not exist, and quotas are set with the store's `SetQuota` command;
+- "/zookeeper" does not exist by default, and a `Session` enforces only the quotas that are set with
+  the store's `SetQuota` command;
 - there are no access control lists, `reconfig` or `whoAmI`;
-- only pings renew a session, whereas in ZooKeeper any request renews the session; session IDs are
-  sequential and need no password;
-- sessions, containers and TTL nodes expire exactly at their deadline, not at the next tick or
-  minute;
+- only pings renew a session, whereas in ZooKeeper any request renews the session;
+- session IDs are derived from the log index, and sessions have no password;
+- sessions, containers and TTL nodes expire at the first `Zookeeper.tick` call at which they are
+  due, whereas ZooKeeper checks sessions once per tick and nodes once per minute;
 - versions and sequence numbers keep increasing, whereas ZooKeeper's wrap at 31 bits;
-- if a transaction sets a node's data several times, each write increments the node's `version`, but
-  only up to a total of 524,287 such extra increments per node;
+- if a transaction sets a node's data several times, each write increments the node's `version`, as
+  in ZooKeeper; however, the writes after the first in each transaction add at most 524,287 to the
+  version over the node's lifetime;
 - timestamps stop advancing after the year 2527;
 - if code outside the dialect changes the store, watches fire only for the net change that each
   command makes to each node;

@@ -38,7 +38,7 @@ class Expiry:
         is_empty = not expiring(store)
         self._noticed = store.state.tree.history.sequence if is_empty else None
         self._suspects: set[str] = set()
-        # A heap of the times at which TTL nodes expire, unless their data is set before then.
+        # A heap of (time, path): each TTL node expires after that time unless its data is set.
         self._deadlines: list[tuple[int, str]] = []
 
     def notice(self, applied: Applied) -> None:

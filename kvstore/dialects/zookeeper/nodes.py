@@ -7,17 +7,18 @@ restored snapshots. For the node /a/b:
 - "/a/b", the data key, holds only the data, so that the store's other APIs, such as the etcd
   dialect, can read the data as an ordinary value. The key changes only when the data is set. The
   key's create and mod revisions are czxid and mzxid, and its version counts the transactions that
-  set the data. `_flags` describes the key's flags. The data key of an ephemeral node is owned by
-  the node's session.
+  created the node or set its data. The key's flags hold mtime and other fields (see `_flags`). The
+  data key of an ephemeral node is owned by the node's session.
 - "/a//b", the birth key, is written once when the node is created, and is deleted with the node.
   The keys with the prefix "/a//" therefore represent the children of /a, and the revision of the
   last change to any of those keys is the pzxid of /a. The birth key holds ctime and
   `Node.lifetime`, which marks containers and TTL nodes. The birth key is owned by the same session
   as the data key, so both are deleted when the owning session ends.
-- "/a/b//" exists once the node has had a child. The key's flags count all children ever created.
-  This count is ZooKeeper's hidden counter, which numbers sequential nodes and determines cversion.
-- "expiring/a/b" lists the node as a container or TTL node, so that the check for expired nodes can
-  find the node.
+- "/a/b//" exists once the node has had a child. The key's flags hold the number of children ever
+  created under the node. ZooKeeper keeps the same counter internally, and uses the counter to
+  number sequential nodes and to compute cversion.
+- "expiring/a/b" exists only if the node is a container or a TTL node, so that the check for expired
+  nodes can find the node.
 
 No valid path contains "//", so none of these keys collides with another node's data key.
 
@@ -363,8 +364,8 @@ def _flags(node: Node) -> int:
     """Return the `flags` field for the store key that holds a znode's data.
 
     The store increments a key's version once per transaction, but ZooKeeper increments a node's
-    version for each `setData` in the transaction. The flags hold the difference between the two
-    versions, the node's mtime, and a bit for null data.
+    version for each `setData` in the transaction. The flags hold three fields: the number of
+    increments that the store did not count, the node's mtime, and a bit for null data.
     """
     extra = min(node.stat.version - node.writes, _EXTRA_MAX)
     return _pack_flags(node.stat.mtime, extra, node.data)

@@ -40,7 +40,8 @@ _PAIR: Final = re.compile(rb"([A-Za-z]+)=(-?[0-9]{1,19})(?![0-9])")
 def read_limits(data: bytes) -> dict[str, int]:
     """Parse the data of a `zookeeper_limits` node into a dict of limits by name.
 
-    A negative limit is unset and is omitted. The names `count` and `bytes` denote soft limits.
+    A negative value means no limit, and is omitted from the dict. The names `count` and `bytes`
+    denote soft limits.
 
     >>> read_limits(b"count=5,bytes=-1=;byteHardLimit=-1;countHardLimit=9")
     {'count': 5, 'countHardLimit': 9}
@@ -118,7 +119,8 @@ class Allowance:
     def _add(self, path: str, nodes: int, size: int) -> None:
         """Add `nodes` and `size` bytes to the usage of the nearest quota at or above `path`.
 
-        Quotas on more distant ancestors are ignored.
+        Quotas on more distant ancestors are ignored. Raise `ZookeeperError` if the new usage
+        violates a hard limit of the nearest quota.
         """
         for limited in lineage(path):
             entry = None if limited == ROOT else self._store.get(f"{QUOTAS}{limited}{_LIMITS}")

@@ -2,9 +2,10 @@
 
 Use this module to port a program from ZooKeeper, or to replace ZooKeeper in tests. Responses,
 stats, error codes and events match ZooKeeper 3.8; the package docstring lists the differences. A
-transaction's zxid is the index of the store command that executes the transaction. Every write
-request consumes a zxid, even if it fails, and so does opening or closing a session. The `nodes`
-module describes how nodes are stored.
+transaction's zxid is the index of the store command that executes the transaction. A write request
+consumes a zxid even if it fails, unless its packet is too large or its session has ended. Opening,
+pinging or closing a session also consumes a zxid. The `nodes` module describes how nodes are
+stored.
 
 The server has no clock of its own: time advances only through the `now` argument of each request,
 in milliseconds. `tick` expires sessions, containers and TTL nodes.
@@ -213,7 +214,10 @@ class Zookeeper:
         self.watches.fire(events_of(applied.events))
 
     def node(self, path: str) -> Node | None:
-        """Return the znode at `path`, or None; a `zookeeper_stats` node has the current usage."""
+        """Return the znode at `path`, or None if the znode is absent.
+
+        The data of a quota's `zookeeper_stats` node is replaced by the quota's current usage.
+        """
         node = read_node(self.store, path)
         return None if node is None else shown(self.usage, path, node)
 
@@ -226,7 +230,8 @@ class Zookeeper:
     def time(self, now: int | None) -> int:
         """Convert `now` from the caller's clock to the store's logical clock, in milliseconds.
 
-        The result never precedes the store's current time, which is returned if `now` is None.
+        The result is never earlier than the store's current time. If `now` is None, the result is
+        the store's current time.
         """
         clock = self.store.clock
         return clock if now is None else max(clock, now + self.store.clock_offset)
@@ -309,8 +314,8 @@ class Zookeeper:
 
         Returns:
             The new stat, or None if the node is absent or its version does not match `version`. If
-                the result is
-            None, nothing has changed, and the caller can call `write` to get the error.
+            the result is None, nothing has changed, and the caller can call `write` to get the
+            error.
 
         Raises:
             ZookeeperError: The data exceeds a limit of the store.
@@ -371,7 +376,7 @@ class Session:
 
         Raises:
             ZookeeperError: NoNode (the parent is absent), NodeExists, NoChildrenForEphemerals or
-                BadArguments.
+                BadArguments; Unimplemented for a TTL mode if `extended_types` is false.
         """
         result = self._write(CreateRequest(path, data, mode, ttl), now)
         assert isinstance(result, CreateResult), result

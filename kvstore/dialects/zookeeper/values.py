@@ -109,7 +109,8 @@ class Stat:
         ephemeralOwner: The ID of the owning session for an ephemeral node; otherwise 0.
         dataLength: The size of the data, in bytes.
         numChildren: The number of children.
-        pzxid: The zxid of the transaction that last created or deleted a child.
+        pzxid: The zxid of the transaction that last created or deleted a child, or `czxid` if the
+            node has never had a child.
     """
 
     czxid: int
@@ -193,7 +194,9 @@ class CheckResult:
 
 @attrs.frozen
 class ErrorResult:
-    """The result of an operation in a failed transaction or multi-read. The object is falsy.
+    """The result of each operation of a failed transaction, or of a failed read in a multi-read.
+
+    The object is falsy.
 
     Attributes:
         code: The error of the operation that failed. In a transaction, the operations before the

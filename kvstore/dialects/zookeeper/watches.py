@@ -150,7 +150,7 @@ class Watches:
 
     @property
     def count(self) -> int:
-        """The number of watches."""
+        """The number of data watches plus child watches; a persistent watch counts as both."""
         tables = self._data, self._children
         return sum(len(paths) for table in tables for paths in table.paths.values())
 
@@ -185,7 +185,7 @@ class Watches:
 
 
 def events_of(changes: Iterable[Event]) -> Iterable[WatchedEvent]:
-    """Convert a command's changes to store keys into ZooKeeper watch events.
+    """Convert the changes that one command made in the store to ZooKeeper watch events.
 
     Only the net change of each znode produces events.
     """
