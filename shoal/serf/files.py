@@ -3,10 +3,10 @@
 Files are replaced atomically, so that a crash at any moment leaves the old content or the new one.
 (Serf overwrites the files in place.) The module `snapshots` implements the agent's snapshot file.
 
-Both files use Serf's formats. The keyring file is a list of base64 keys, with the primary key
-first. The tags file is an object with string values. Neither format has a version field. Future
-versions must store any additional state in a separate file, so that Serf can still read these two
-files.
+The keyring file and the tags file use Serf's formats. The keyring file is a list of base64 keys,
+with the primary key first. The tags file is an object with string values. Neither format has a
+version field. Future versions of Shoal must store any additional state in a separate file, so that
+Serf can still read these two files.
 
 Source: serf's cmd/serf/command/agent/agent.go, keymanager.go.
 """
@@ -39,7 +39,8 @@ def replace(path: Path, content: bytes, mode: int = 0o600) -> None:
     The file keeps its owner and group, if the process has permission to set them.
 
     Raises:
-        OSError: The file can't be written; its old content is unchanged.
+        OSError: The file can't be written. The old content is unchanged, unless only the final sync
+            of the directory failed.
     """
     path = path.resolve()  # so that a symbolic link is not replaced by a file
     new = path.with_name(path.name + ".new")
@@ -67,7 +68,7 @@ def _give_to_owner_of(path: Path, handle: int) -> None:
 
 
 def open_private(path: Path) -> BinaryIO:
-    """Create or empty a file that only its owner may read, and open it for writing.
+    """Open a file for writing, and truncate it; a new file is readable only by its owner.
 
     Raises:
         OSError: The file can't be created.

@@ -1,12 +1,13 @@
 """Event handlers: scripts that run for each event, with the same input as in Serf.
 
-A script's environment variables contain the kind of event, the name of a user event or query, and
-the local member's name and tags. Standard input contains the affected members of a membership event
-(one per line), or the payload of a user event or query. For a query, the script's output is the
-response.
+A script's environment variables contain the kind of event, the name and Lamport time of a user
+event or query, and the local member's name and tags. Standard input contains the affected members
+of a membership event (one per line), or the payload of a user event or query. For a query, the
+script's output (standard output and standard error) is sent as the response, unless the output is
+empty or the script exits with a non-zero status.
 
-Source: serf's cmd/serf/command/agent/event_handler.go and invoke.go; checked against the input of
-scripts of 0.9.4.
+Source: serf's cmd/serf/command/agent/event_handler.go and invoke.go. The input was compared with
+the input that Serf 0.9.4 passes to scripts.
 """
 
 from __future__ import annotations

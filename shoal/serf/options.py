@@ -2,7 +2,7 @@
 
 Each field of `Options` defines one setting: its name in a configuration file, its type, its
 default, and its command-line flag, if any. Flags override files, and later files override earlier
-ones; lists are concatenated.
+ones. However, lists are concatenated, and tags are merged.
 
 The following settings depend on services of the host and are not implemented, so they are rejected:
 multicast DNS discovery, network interfaces by name, syslog and statsd.
@@ -37,7 +37,7 @@ _MDNS = "multicast DNS is not implemented: use `-join` or `-retry-join`"
 _OUTPUT = "redirect the agent's output in the shell or the service manager"
 
 #: The Serf flags and configuration keys that are not implemented, each with an alternative. One
-#: entry covers all flags that begin with `-mdns`.
+#: entry covers all flags that begin with `-mdns-`.
 LEFT_OUT = {
     "discover": _MDNS,
     "mdns": _MDNS,
@@ -76,7 +76,8 @@ def _flag(name: str, default: object, about: str, read: values.Read | None = Non
 class Options:
     """All settings of an agent.
 
-    Durations are in seconds and sizes are in bytes. None selects Serf's default.
+    Durations are in seconds and sizes are in bytes. None selects the default, which is Serf's
+    default except for `retransmit_mult` in the `local` profile; see `settings.PROFILES`.
 
     Attributes have the names and meanings of the keys in a configuration file. `gossip_interval`,
     `gossip_nodes`, `push_pull_interval` and `retransmit_mult` are not Serf settings; they come from
@@ -156,7 +157,7 @@ class Options:
 
     @property
     def advertised(self) -> Address | None:
-        """The address to advertise to other members; None to advertise the bind address."""
+        """The address to advertise to other members; None to derive it from the bind address."""
         return parse_address(self.advertise, DEFAULT_PORT) if self.advertise else None
 
     @property

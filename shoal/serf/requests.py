@@ -1,12 +1,13 @@
 """Defines the request fields of each Serf RPC command, and validates the fields from clients.
 
-A request is two msgpack values, a header (`Command`, `Seq`) and, for most commands, a body. As in
-Serf, a missing or nil field is treated as empty, and unknown fields are ignored.
+A request consists of a header (`Command`, `Seq`) and, for most commands, a body. The header and the
+body are separate msgpack values. As in Serf, a missing or nil field is treated as empty, and
+unknown fields are ignored.
 
 To add a command, add a line to `COMMANDS`. Then add a `case` to `Commands._execute` (`commands.py`)
 that ends with `client.answer(asked, error, body)`. Define the response body in `records.py`, with
-the field names that clients expect. Code that acts on the cluster belongs in `agent.py`, which
-simulators can run.
+the field names that clients expect. Code that acts on the cluster belongs in `agent.py`, which does
+no I/O and can therefore run in a simulator.
 
 Source: serf's cmd/serf/command/agent/ipc.go.
 """

@@ -104,7 +104,7 @@ class Routing:
     Args:
         now: The current time, in seconds of the caller's clock.
         keyring: The encryption keys. The keyring is modified when the cluster changes its keys.
-        stores_keys: Whether each keyring change emits `StoreKeys`, which the caller must
+        stores_keys: Whether each successful keyring change emits `StoreKeys`, which the caller must
             acknowledge with `keys_stored`.
 
     Attributes:
@@ -154,8 +154,9 @@ class Routing:
     def _from_membership(self, output: memberlist.Output) -> None:
         """Route one `memberlist` output.
 
-        Payloads and finished broadcasts go only to `serfevents`. Member changes go to `serfevents`
-        and to the driver. Every remaining output is emitted to the driver.
+        Received messages, received user state and finished broadcasts go only to `serfevents`.
+        Every other output is queued for the caller of `poll`. In addition, member changes and the
+        results of joins and leaves go to `serfevents`, and completed pings update the coordinates.
         """
         events, now = self.events, self._now
         match output:

@@ -56,7 +56,8 @@ class Service(Running):
 
     Attributes:
         listeners: Called with each member event, user event and query.
-        over: Set when the agent has left or was stopped.
+        over: Set when the agent must shut down: after the RPC command `leave`, after a lost name
+            conflict, or when `close` is called.
     """
 
     def __init__(self, options: Options, journal: Journal) -> None:

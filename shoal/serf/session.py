@@ -1,15 +1,16 @@
 """The sans-I/O state of one RPC connection, which decodes requests and encodes responses.
 
 This module owns the framing, the handshake and the authentication. A `Session` also tracks the
-client's event subscriptions (streams), its log subscription (monitor), and the queries that await
-its response. The caller executes the requests that `next_request` returns, in order, and responds
-with each request's sequence number.
+client's event subscriptions (streams), its log subscription (monitor), and the queries to which the
+client may respond. The caller executes the requests that `next_request` returns, in order, and
+responds with each request's sequence number.
 
 A client may send arbitrary bytes. The session responds with an error wherever Serf does. In the
 cases where Serf disconnects the client, the session ends and `over` holds the reason. A session
-never holds more than `REQUEST_SIZE_MAX` bytes, `STREAMS_MAX` streams and `PENDING_MAX` queries.
+holds at most `REQUEST_SIZE_MAX` bytes of undecoded input and `PENDING_MAX` queries. The caller
+limits the number of streams to `STREAMS_MAX`.
 
-Source: serf's cmd/serf/command/agent/ipc.go; field order and messages match 0.9.4.
+Source: serf's cmd/serf/command/agent/ipc.go; field order and messages match Serf 0.9.4.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The snapshot file, from which an agent recovers after a restart, in Serf's own format.
 
 `serfevents` generates the file's lines and decides on the file operations. This module writes the
-lines and executes the operations in order. Writes are small and rare (at most one every half
-second), so they run directly on the event loop.
+lines and executes the operations in order. Writes are small and rare (normally at most one every
+half second), so they run directly on the event loop.
 """
 
 from __future__ import annotations

@@ -20,8 +20,8 @@ _TWICE: Final = (
     "it: start the node only where WERKZEUG_RUN_MAIN or RUN_MAIN is in the environment"
 )
 
-#: Maps the device and inode of each lock file that this process has locked to the process ID. After
-#: a fork, the process ID distinguishes the parent's locks from the child's locks.
+#: The ID of the locking process for each locked file, by the file's device and inode. After a fork,
+#: the process ID distinguishes the parent's locks from the child's locks.
 _held: dict[tuple[int, int], int] = {}
 
 

@@ -56,7 +56,7 @@ class LogDirectory(WalStorage):
             them.
 
     Raises:
-        DirectoryInUse: Another process uses the directory.
+        DirectoryInUse: The directory is already in use, by this process or another.
         raft.wal.WalDamaged: Data that was durable is missing or unreadable. The server must not
             start from this directory.
         raft.wal.WalForeign: A file belongs to a different Raft log, or was written by a later
@@ -106,16 +106,16 @@ class Directory(Files):
     """An implementation of `raft.wal.Files` on a directory that one process uses at a time.
 
     After a crash, a file may end with zeros from preallocated space. A crash that loses unsynced
-    data can leave trailing zeros even without preallocation. After a clean close, files contain no
-    preallocated zeros.
+    data can leave trailing zeros even without preallocation, so readers must tolerate them in any
+    case. After a clean close, files contain no preallocated zeros.
 
     Args:
         path: The directory; created if it doesn't exist.
 
     Raises:
-        DirectoryInUse: Another process uses the directory.
-        OSError: The directory can't be created or opened. Every operation may raise this error. The
-            error's `filename` attribute names the file.
+        DirectoryInUse: The directory is already in use, by this process or another.
+        OSError: The directory can't be created or opened. The file operations can also raise
+            `OSError`. The error's `filename` attribute names the file.
         ValueError: An operation was called after `close`.
     """
 

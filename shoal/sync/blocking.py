@@ -79,7 +79,7 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
     def start(self) -> None:
         """Start the member, node or client without a `with` block.
 
-        A member or node returns after its first attempt to join the cluster.
+        For a member or node, this method returns after the first attempt to join the cluster.
 
         An object that is still running when the process exits is stopped automatically.
 
@@ -109,7 +109,7 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         On a server (a node with a directory), this method calls `close`. On any other member or
         node, this method calls `leave`.
 
-        A server remains a member of the cluster, because it is expected to restart.
+        A stopped server remains a member of the cluster, because it is expected to restart.
         """
         original: Any = self._original
         self._finish(original.stop)

@@ -54,7 +54,7 @@ class Client(StoreMethods[client.Client]):
         """Return a handle for the replicated object that Shoal's servers run under `name`.
 
         Raises:
-            Refused: The store is etcd.
+            Refused: The store is etcd, which has no replicated objects.
             TypeError: The class has no methods decorated with `writes` or `reads`, or their
                 annotations are not supported.
         """

@@ -108,7 +108,7 @@ class Lock(Acquirable[Hold]):
 
     @property
     def is_held(self) -> bool:
-        """Whether the lock is currently held. Any thread may read this property."""
+        """Whether this object currently holds the lock. Any thread may read this property."""
         acquisition = self._resource.current(threading.get_ident())
         return acquisition is not None and acquisition.is_held
 

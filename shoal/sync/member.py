@@ -58,7 +58,8 @@ class MemberMethods(BlockingWrapper[_Original]):
         The state machine runs on the background thread, so use `inspect` for a consistent read.
 
         Raises:
-            NotRunning: The member was not started, or has stopped.
+            RuntimeError: The member was not started, or was stopped through this object.
+            NotRunning: The member has stopped for another reason.
         """
         return self._call(lambda: self._original.machine)
 
@@ -84,8 +85,8 @@ class MemberMethods(BlockingWrapper[_Original]):
         """Finish broadcasting queued user events, announce that this member is leaving, and close.
 
         If a member closes without leaving, the other members report it as failed. This call takes
-        longer if many events are queued. Cancelling this call, or calling `close`, discards the
-        unsent events.
+        longer if many events are queued. Interrupting this call with Ctrl-C, or calling `close`
+        from another thread, discards the unsent events.
         """
         self._finish(self._original.leave)
 
@@ -142,7 +143,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         The new tags also apply if you stop this object and start it again.
 
         Raises:
-            Refused: The tags take more than 512 bytes.
+            Refused: The encoded tags take more than 512 bytes.
         """
         self._run(self._original.set_tags(tags))
 
@@ -170,8 +171,9 @@ class MemberMethods(BlockingWrapper[_Original]):
 
         Args:
             name: The event's name.
-            payload: The event's data. The name and the payload together may have at most 512 bytes,
-                unless `limits` allows more.
+            payload: The event's data. The encoded event, which includes the name, the payload and a
+                few dozen bytes of overhead, may have at most 512 bytes, unless `limits` allows
+                more.
             coalesce: Whether a newer event with the same name may replace this event before
                 delivery.
 
@@ -190,7 +192,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         self._run(self._original.respond(query, payload))
 
     def events(self, *, limit: int = EVENTS_MAX) -> Items[Event]:
-        """Return an iterator over all future events; see `Events`.
+        """Return an iterator over future events; see `shoal.member.streams.Events`.
 
         The stream ends when this member has left. The stream raises `NameTaken` if this member
         loses a name conflict with another member.
@@ -214,7 +216,8 @@ class MemberMethods(BlockingWrapper[_Original]):
 
         Args:
             name: The query's name.
-            payload: The query's data; at most 1024 bytes, unless `limits` allows more.
+            payload: The query's data. The whole encoded query, including its name and filters, may
+                have at most 1024 bytes, unless `limits` allows more.
             nodes: Query only the members with these names; None for all members.
             tags: A regular expression for each tag name. Only members whose tag values match all of
                 the expressions are queried.
@@ -256,8 +259,8 @@ class Member(MemberMethods[member.Member]):
             The list may include this member. Each join attempt resolves a host name to all of its
             addresses. Until a seed responds, this member forms a single-member cluster and keeps
             retrying.
-        tags: Key-value pairs that describe this member to other members. The total size is limited
-            to 512 bytes.
+        tags: Key-value pairs that describe this member to other members. The encoded tags are
+            limited to 512 bytes in total.
         key: The key that encrypts all traffic: 16, 24 or 32 bytes, or their base64 encoding as
             printed by `serf keygen`. All members need the same key.
         directory: The directory in which the member saves its peers' addresses, so that it can

@@ -29,7 +29,8 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
     """A node for programs without asyncio, with the methods of `shoal.Node`.
 
     A `with node.lock(...)` block cannot be interrupted when its lock is lost. Check `is_held`
-    before each step that only the holder may take. Exiting the block raises `LockLost`.
+    before each step that only the holder may take. If the lock was lost, exiting the block raises
+    `LockLost`.
 
     Args:
         name: The node's name, which must be unique in the cluster.
@@ -42,8 +43,9 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         store_port: The TCP port on which a server accepts store requests and Raft messages; 0
             selects any free port. Other nodes learn the port through gossip.
         timeout: Seconds after which a request to the store fails.
-        consensus: A `raft.Config` with the timeouts and limits of Raft. The option `reuse_ids` is
-            always enabled. That is safe because a server with a new disk gets a new ID.
+        consensus: A `raft.Config` with the timeouts and limits of Raft. The option `reuse_ids`,
+            which lets a removed server rejoin with the same ID, is always enabled. Reusing an ID is
+            safe because a server with a new disk gets a new ID.
         bind: The address on which the node listens for gossip; see `Member`.
         advertise: The gossip address that other members use to reach this node; see `Member`.
         join: The addresses of existing members through which to join the cluster; see `Member`.
@@ -107,7 +109,8 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         """The node's `NodeMachine`, for reading gossip and Raft state directly; see `inspect`.
 
         Raises:
-            NotRunning: The node was not started, or has stopped.
+            RuntimeError: The node was not started, or was stopped through this object.
+            NotRunning: The node has stopped for another reason.
         """
         return self._call(lambda: self._original.machine)
 

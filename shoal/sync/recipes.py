@@ -104,7 +104,7 @@ class Queue(_Blocking[queue.Queue]):
         The job is deleted when the block ends normally. If the block raises an exception or the
         worker dies, the job becomes available again at its original position. If the worker loses
         its claim on the job, for example because the queue's `ttl` expires during an outage, the
-        block ends with `LockLost`.
+        block is not interrupted, but exiting the block raises `LockLost`.
 
         Args:
             timeout: Seconds to wait for a job before `LockTimeout` is raised; 0 for a single
@@ -154,8 +154,8 @@ class Registration(_Blocking[registration.Registration]):
     def is_registered(self) -> bool:
         """Whether the key is currently registered for this process.
 
-        The property is false while the key is missing, or may have expired because the store is
-        unreachable.
+        The property is false while the key is missing. The property is also false if the store has
+        been unreachable for so long that the key may have expired.
         """
         return self._original.is_registered
 
@@ -216,7 +216,10 @@ class View(view.Cache[_T], PublicObject):
     def wait_for(
         self, predicate: Callable[[Mapping[str, _T]], object], *, timeout: float | None = None
     ) -> Mapping[str, _T]:
-        """Wait until `predicate(snapshot)` is true, and return that snapshot; see `changed`."""
+        """Wait until `predicate` is true for a `snapshot` of the view; return that snapshot.
+
+        This method raises the same errors as `changed`.
+        """
         deadline = _deadline(timeout)
         while True:
             snapshot, revision = self._versioned()

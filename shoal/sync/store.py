@@ -133,7 +133,7 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Unless `after` is given, the iterator first yields an event for each existing key, in the
         order of the keys' `mod_revision`. Every later change is delivered once and in order, even
-        if servers fail.
+        if servers fail, unless the iterator raises `WatchLost`.
         """
         return Watch(self, self._original.watch_all(prefix, after=after))
 
@@ -255,7 +255,7 @@ class StoreMethods(BlockingWrapper[_Original]):
         return Queue(self, self._original.queue(name, ttl=ttl))
 
     def register(self, key: str, value: bytes, *, ttl: float = 5.0) -> Registration:
-        """Return a context manager that keeps a key in the store while this process is alive.
+        """Return a context manager that keeps a key in the store until the `with` block ends.
 
         The registration is renewed in the background. The key is written again if it expires during
         an outage or is deleted.

@@ -94,7 +94,8 @@ class Checks:
 
         Each value that `pattern` captures in the printed lines must occur in `among`.
 
-        Lines that are printed after `cluster.run` has returned are ignored.
+        At least one line must match `pattern`. Acknowledgements that are printed after
+        `cluster.run` has returned are ignored.
 
         Args:
             pattern: A regular expression for the line that acknowledges a value, such as
@@ -102,7 +103,8 @@ class Checks:
             among: The values that were not lost, such as `cluster.found(r"ships (\S+)")`. The
                 default is the store's keys, which are read once all replicas agree.
             timeout: Virtual seconds to wait for all acknowledged values to appear in `among`; 30 by
-                default.
+                default. Without `among`, the check instead waits for the replicas to agree, with a
+                timeout of at least 30 seconds.
             within: An alias of `timeout`.
         """
         wanted = _found(pattern, self.printed[: self._in_time])
@@ -179,10 +181,10 @@ class Checks:
 
         A process holds a resource from a line that matches `begins` until a line that matches
         `ends`, or until the process dies. A process does not count as a holder while it is paused,
-        or in the first 0.1 s after it acquires the resource. Nor does a process count in the first
-        0.1 s after a pause, because the process cannot yet know that it has lost a lock. If both
-        patterns have a capture group, mutual exclusion is also checked between the threads and
-        tasks of each process.
+        or in the first 0.1 s after it acquires the resource. A process also does not count in the
+        first 0.1 s after it resumes, because the process needs time to notice that it lost a lock
+        during the pause. If both patterns have a capture group, mutual exclusion is also checked
+        between the threads and tasks of each process.
 
         Args:
             begins: Matches the line that reports the acquisition of a resource, such as

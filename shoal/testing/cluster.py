@@ -28,7 +28,7 @@ from shoal.testing.sim.thread import current as current_thread
 from shoal.testing.sim.trace import Kind
 from shoal.testing.sim.world import World
 
-#: The names of the coroutine methods of `Cluster`. A test fails if it calls one without `await`.
+#: The names of the `Cluster` methods that fail the test if they are called without `await`.
 _COROUTINES = ("run", "check_kept", "check_copies", "check_progress")
 
 
@@ -103,8 +103,8 @@ class Cluster(Checks):
         `SystemExit(2)`, which signals a rejected command line. The programs keep running after this
         method has returned.
 
-        If the test calls `run` again with the same program, that program keeps running. If it
-        passes a different program, the new one replaces it.
+        If the test calls `run` again with the same program, that program keeps running. If the test
+        passes a different program, the new program replaces the running program.
 
         Args:
             main: An async or blocking function. Each process imports its own copy of the program.
@@ -115,8 +115,8 @@ class Cluster(Checks):
                 the other hosts) and `others` (the addresses that a `Node` joins). The arguments are
                 also put in `sys.argv`. A function with the signature `main(argv)` receives the
                 arguments as one list. By default, a parameter of `main` called `name` receives the
-                host's name, `address` or `bind` receives the host's address, and `others` or `join`
-                receives the other hosts' addresses.
+                host's name, `address` or `bind` receives the host's address as `IP:7946`, and
+                `others` or `join` receives the other hosts' addresses.
             environment: A function that takes a host and returns additional environment variables
                 for the host's processes.
             merge_stderr: Treat lines on standard error, where `logging` writes by default, as

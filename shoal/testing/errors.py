@@ -47,7 +47,8 @@ _NETWORK_ERRORS: Final = frozenset(
 class CannotSimulate(BaseException):
     """The program used a feature that the simulator does not provide, such as a subprocess.
 
-    The class does not derive from `Exception`, so the program's `except` clauses do not hide it.
+    The class does not derive from `Exception`, so `except Exception` in a program does not catch
+    it.
     """
 
 

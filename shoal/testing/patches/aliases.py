@@ -20,7 +20,8 @@ def aliases(modules: Iterable[object], fakes: Mapping[int, object]) -> Iterator[
     """Return the patches for the globals and default arguments that refer to patched objects.
 
     In the modules of the standard library and of Shoal, a global is replaced only if it refers to a
-    function of the `time` module, to `fsync` or to `fdatasync`.
+    function of the `time` module, to `fsync` or to `fdatasync`. In the program's modules, real
+    locks are also replaced with simulated locks.
 
     Args:
         modules: The modules to search.
@@ -65,7 +66,8 @@ _found: WeakKeyDictionary[ModuleType, _Places] = WeakKeyDictionary()
 def _defaults(module: ModuleType, fakes: Mapping[int, object]) -> _Places:
     """Return a module's functions in which a parameter's default value is a patched object.
 
-    An example is `def __init__(self, timer=time)`.
+    An example is `def __init__(self, timer=time)`. Each function is paired with the name of the
+    attribute that holds the default value: `__defaults__` or `__kwdefaults__`.
     """
     known = _found.get(module)
     if known is None:

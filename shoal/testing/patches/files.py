@@ -1,7 +1,8 @@
 """Files inside a simulation: each process's working directory, `open` and `fsync`.
 
-The files are real. The replacement functions only report which files the program opens and syncs to
-the host's simulated `Disk`, and release the files of a process that has ended.
+The files are real. The replacement functions notify the host's simulated `Disk` of the files that
+the program uses and syncs. A sync takes virtual time, and can trigger a fault. This module also
+releases the files of a process that has ended.
 """
 
 from __future__ import annotations
@@ -174,7 +175,7 @@ def _release_files(process: Process) -> None:
     """Release the file locks and discard the unflushed writes of a process that has ended.
 
     Each file descriptor is redirected to the null device instead of being closed, because the
-    process's objects may still close them.
+    process's objects may still close the descriptor later.
     """
     for number, each in _owned(process):
         null = _OS_OPEN(os.devnull, os.O_RDWR)

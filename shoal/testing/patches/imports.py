@@ -38,8 +38,8 @@ _SHOAL: Final = tuple(
 )
 
 #: Installed packages that keep per-process registries in their globals, so that each process needs
-#: its own copy. All other packages are shared, because importing every package for each process
-#: would be too slow.
+#: its own copy. Other installed packages are shared unless they belong to the program, because
+#: importing every package for each process would be too slow.
 _REGISTRIES: Final = frozenset({"aiocache", "blinker", "prometheus_client", "pubsub", "schedule"})
 
 

@@ -14,10 +14,10 @@ from weakref import WeakKeyDictionary
 #: Marks a missing value.
 _NOTHING: Final = object()
 
-#: The types that identify a changed attribute as a patch by the test. A new value with a type in
-#: `_FUNCTIONS` counts as a patch on any object. A new value with a type in `_CONSTANTS` counts only
-#: in a class attribute with an upper-case name. Any other change is treated as ordinary program
-#: state.
+#: The types that identify a changed attribute of a class or instance as a patch by the test. A new
+#: value with a type in `_FUNCTIONS` counts as a patch, unless the object's own module defines the
+#: value. A new value with a type in `_CONSTANTS` counts only in a class attribute with an
+#: upper-case name. Any other change to a class or instance is treated as ordinary program state.
 _FUNCTIONS: Final = (FunctionType, staticmethod, classmethod, property, NonCallableMock)
 _CONSTANTS: Final = (int, float, str, bytes, tuple, frozenset, type(None))
 
