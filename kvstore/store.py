@@ -134,7 +134,8 @@ class Store:
             actor: The accessor ID of the token whose permissions apply; None for the anonymous
                 token. Ignored while access control is disabled.
             answer_max: Maximum size of the result in bytes, for programs that send results to
-                clients. A larger result is replaced by `AnswerTooLarge`. None means no limit.
+                clients. A larger successful result is replaced by `AnswerTooLarge`, and a larger
+                refusal is shortened. None means no limit.
 
         Returns:
             An `Applied` object with the command's result and the changes that it made to keys.
@@ -143,7 +144,7 @@ class Store:
             StaleIndex: `index` is not greater than the last applied index.
             TypeError: `command` is not a command, an argument has the wrong type, or `index` is
                 None and a field of the command has the wrong type.
-            ValueError: `index` or `now` is out of range.
+            ValueError: `index`, `now` or `answer_max` is out of range.
         """
         state = self._state
         handler = _HANDLERS.get(type(command))
@@ -197,12 +198,14 @@ class Store:
         return applied
 
     def skip_to(self, revision: int, *, compact: bool = True) -> None:
-        """Advance the revision past `revision` after restoring this store from an outdated backup.
+        """Make all future revisions exceed `revision`, after a restore from an outdated backup.
 
         The original cluster may have issued revisions, fencing tokens and session IDs that this
-        store would issue again. After this call, all such values derive from revisions greater than
-        `revision`. This method is not a log command. Call the method on one restored store, and
-        start all replicas from a snapshot of that store.
+        store would issue again. This method advances `applied_index` to at least `revision`, so
+        that new revisions, fencing tokens and generated session IDs derive from greater numbers.
+
+        This method is not a log command. Call the method on one restored store, and start all
+        replicas from a snapshot of that store.
 
         Args:
             revision: A revision greater than any that the original cluster issued.
@@ -335,7 +338,7 @@ class Store:
             FutureRevision: `revision` is greater than the newest readable revision.
             ValueError: The arguments conflict, or one has the wrong type or is out of range.
 
-        Complexity: O(log n + entries returned).
+        Complexity: O(log n + entries returned) at the current revision.
         """
         rest = (start, end, revision, limit, after)
         if type(prefix) is str and rest == _NOTHING:
@@ -408,8 +411,9 @@ class Store:
         """Return the revision at which a key was last written or deleted.
 
         For an absent key whose history was compacted, the result is the lower of `floor` and the
-        revision of the last change in the key's directory. Before any compaction, a key that never
-        existed returns 1 (0 before the first command). The result for a key never decreases.
+        revision of the last change in the key's directory. Before any compaction, the result for a
+        key that never existed is 1 (0 before the first command). The result for a key never
+        decreases.
         """
         check_text("key", key)
         return self._state.index_to_wait(self._state.tree.index_of(key))
@@ -417,8 +421,9 @@ class Store:
     def index_below(self, prefix: str) -> int:
         """Return the revision at which any key under a prefix was last written or deleted.
 
-        The result never decreases, and changes to keys outside the prefix do not affect it. If the
-        last change was a compacted deletion, the result is an estimate that is at most `floor`.
+        The result never decreases, and is exact if the last change under the prefix is newer than
+        `floor`. Otherwise the result may be an estimate that is at most `floor`. Compaction and
+        changes to keys outside the prefix can increase this estimate.
 
         Complexity: O(1) for "" and for prefixes that end with the separator and have at most
         `kvstore.state.directories.LEVELS_MAX` levels; otherwise O(keys below the prefix).
@@ -502,7 +507,10 @@ class Store:
         return self._state.sessions.table.get(id)
 
     def session_deadline(self, id: str) -> int | None:  # noqa: A002
-        """Return the logical time at which a session ends unless it is renewed, or None."""
+        """Return the logical time at which a session ends unless it is renewed.
+
+        The result is None if the session does not exist or has no TTL.
+        """
         check_text("id", id)
         return self._state.sessions.deadlines.table.get(id)
 
@@ -539,8 +547,8 @@ class Store:
     def digest(self) -> int:
         """Return a 64-bit hash that is the same on replicas in the same state.
 
-        Complexity: O(n) for the first call; then O(changes since the last call + sessions, locks
-        and other small tables).
+        Complexity: O(n) for the first call; then O(changes since the last call + rows of the other
+        tables, such as sessions, TTL deadlines and ACL tokens).
         """
         entries = self._digest.value(self._state.tree)
         with View(self._state) as view:
@@ -580,11 +588,11 @@ class Store:
         """Return an importer that applies a snapshot of the changes after `since` to this store.
 
         The import updates this store in place, and the importer's `finish` returns this store. If a
-        command is applied to this store before `finish` is called, `finish` raises.
+        command is applied to this store before `finish` is called, `finish` raises `ImportRefused`.
 
         Raises:
-            ImportRefused: The header is not a view's header, or the export cannot be applied to
-                this store's current state.
+            ImportRefused: The header is not a view's header, `since` is None, or the export cannot
+                be applied to this store's current state.
         """
         if since is None:
             raise ImportRefused("this is a whole store, not changes since an index")
@@ -685,7 +693,7 @@ class StoreImporter:
             return self._make(self._source.finish(digest))
         store = self._make(self._source.finish())
         if digest is not None and store.digest() != digest:
-            raise ImportRefused("the digest is not the one of the store that was written")
+            raise ImportRefused("the restored store's digest differs from the snapshot's digest")
         return store
 
 

@@ -1,7 +1,7 @@
 """Field-by-field validation of single rows of an export.
 
-Each function returns the value that a row describes, or raises `ImportRefused`. importing.py checks
-that the values are consistent with each other.
+The functions convert a row or a field to the value that it describes, and raise `ImportRefused` if
+the row or field is invalid. importing.py checks that the values are consistent with each other.
 """
 
 from __future__ import annotations
@@ -59,7 +59,10 @@ def read_header(header: Mapping[str, Scalar]) -> tuple[dict[str, int], Config]:
     except (TypeError, ValueError) as error:
         raise ImportRefused(f"the configuration is not valid: {error}") from None
     if config.feature_level > FEATURE_LEVEL:
-        raise ImportRefused(f"the feature level is {config.feature_level}, not {FEATURE_LEVEL}")
+        raise ImportRefused(
+            f"the feature level is {config.feature_level}, but this release supports at most "
+            f"{FEATURE_LEVEL}"
+        )
     return numbers, config
 
 
@@ -69,7 +72,7 @@ def read_record(row: Any, number: Callable[[str], int], revision_max: int, end: 
     Args:
         row: The row.
         number: A function that returns the directory number for a key.
-        revision_max: The newest revision of the store.
+        revision_max: The revision of the store's last change.
         end: The total number of changes ever made to the store; every change has a lower sequence
             number.
     """
@@ -131,7 +134,7 @@ def read_change(
     Args:
         row: The row.
         number: A function that returns the directory number for a key.
-        revision_max: The newest revision of the store.
+        revision_max: The revision of the store's last change.
         end: The total number of changes ever made to the store; every change has a lower sequence
             number.
         records: The imported records by key. If the change's new record equals one of these
@@ -204,7 +207,7 @@ def read_pair(row: Any) -> tuple[str, int]:
 def read_mark(row: Any) -> tuple[int, int]:
     """Validate and return a row of a snapshot's "marks" section.
 
-    The row is a logical time in milliseconds and the total number of changes made by that time.
+    The row is a pair: a logical time in milliseconds, and the number of changes made by that time.
     """
     if type(row) is not tuple or len(row) != 2:
         raise ImportRefused("a mark is not a pair")
@@ -226,7 +229,7 @@ def read_quota(row: Any) -> tuple[str, Limits]:
 def read_number(number: Any, low: int = 0, high: int = INTEGER_MAX) -> int:
     """Return `number` if it is an integer from `low` to `high`; else raise `ImportRefused`."""
     if type(number) is not int or not low <= number <= high:
-        raise ImportRefused(f"a number is not {low} to {high}")
+        raise ImportRefused(f"a number is not an integer from {low} to {high}")
     return number
 
 

@@ -1,7 +1,7 @@
 """Builds a state from exported rows: the inverse of export.py.
 
 Rows are untrusted. Each row is validated before use (imported_rows.py), and the consistency of all
-rows is checked at the end. Invalid input raises `ImportRefused` and no other exception.
+rows is checked at the end. An invalid row raises `ImportRefused` and no other exception.
 """
 
 from __future__ import annotations
@@ -56,8 +56,8 @@ from kvstore.state.sessions import Session
 from kvstore.state.state import State
 from kvstore.state.tree import Tree
 
-# The validation function for each section whose rows are tuples other than (string, number) pairs,
-# except "entries" and "changes". `_VALUES` has the row class of each section whose rows are
+# How `_Small` validates rows. `_READERS` has the validation function of a section whose rows are
+# tuples; the default is `read_pair`. `_VALUES` has the row class of a section whose rows are
 # objects.
 _READERS: Final[Mapping[str, Callable[[Any], object]]] = {
     "sessions": read_session,
@@ -108,7 +108,7 @@ class _Small:
             _check_order(section, [value.name for value in getattr(self, section)])
         _check_order("tokens", [token.accessor for token in self.tokens])
         if {key for key, _ in self.deadlines} != with_ttl:
-            raise ImportRefused("the deadlines are not those of the keys with a ttl")
+            raise ImportRefused("the deadlines do not match the keys with a ttl")
         if not parties <= set(ids):
             raise ImportRefused("a key depends on a session that is not there")
         try:
@@ -116,7 +116,7 @@ class _Small:
         except ValueError as error:
             raise ImportRefused(str(error)) from None
         if any(not number for _, number in self.sequences):
-            raise ImportRefused("the next number of a directory is 0")
+            raise ImportRefused("a directory's counter for sequential keys is 0")
         if any(
             mark[0] >= following[0] or mark[1] > following[1]
             for mark, following in pairwise([*self.marks, (inf, sequence)])
@@ -315,7 +315,9 @@ class Importer(_Import):
         directories = self._tree.directories
         for name, revision in map(read_pair, rows):
             if not name or directories.indexed(name) != name or revision > self._revision_max:
-                raise ImportRefused("a directory has a wrong name, or changes in the future")
+                raise ImportRefused(
+                    "a directory has a wrong name, or its revision is in the future"
+                )
             directories.assign(name, revision)
 
     def _replaced(self, change: ChangeRow) -> Record | None:
@@ -331,7 +333,7 @@ class Importer(_Import):
     def _check_tips(self) -> None:
         """Raise `ImportRefused` if the entries and the changes contradict each other."""
         if any(self._tree.records.get(key) is not self._last(key)[NEW] for key in self._tips):
-            raise ImportRefused("an entry is not what its last change made it")
+            raise ImportRefused("an entry does not match its last change")
         if any(key not in self._tips for key in self._entries.fresh):
             raise ImportRefused("the change of an entry is missing")
 
@@ -339,7 +341,7 @@ class Importer(_Import):
         live = self._entries.newest.items()
         dead = ((self._number(key), self._last(key)[REVISION]) for key in self._tree.tombstones)
         if not self._tree.directories.fits(chain(live, dead)):
-            raise ImportRefused("the directories are not those of the keys")
+            raise ImportRefused("the directories do not match the keys")
 
 
 class Continuation(_Import):

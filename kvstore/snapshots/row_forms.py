@@ -96,10 +96,10 @@ def _session_out(row: tuple[Any, ...]) -> tuple[Any, ...]:
 
 def _session_in(row: Any) -> tuple[Any, ...]:
     if type(row) is not tuple or len(row) <= _META:
-        raise DecodeError("malformed", "a session is an array")
+        raise DecodeError("malformed", "a session row is not an array, or is too short")
     fields = list(row)
     for at in (_BINDINGS, _META):
         if type(row[at]) is not bytes:
-            raise DecodeError("bad-field", "a session's bindings and meta are lists")
+            raise DecodeError("bad-field", "a session's bindings and meta must be packed lists")
         fields[at] = tuple(unpack_list(row[at]))
     return tuple(fields)

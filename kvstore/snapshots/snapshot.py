@@ -8,16 +8,18 @@ frames.py detects corruption. The stream is:
     footer frame   pairs of a name and a value: each section with its number of rows, "bytes" with
                    the size of the stream before the footer, and "digest" with the state's digest
 
-Two replicas that have applied the same log index write byte-identical snapshots. Rows have a
-canonical order, frame boundaries depend only on the sizes of the rows, and nothing depends on the
-host.
+Two replicas that have applied the same log index write byte-identical uncompressed snapshots,
+because rows have a canonical order and frame boundaries depend only on the sizes of the rows. A
+compressed snapshot also depends on the version of zlib.
 
-A snapshot is written as a series of byte strings, called pieces, and the store is blocked only
-while one piece is produced. Reading a full snapshot builds a new store, which is returned only if
-the footer is valid. Reading an incremental snapshot updates an existing store in place, but only if
-the resulting digest (a hash of the whole state) would equal the digest of the store that wrote the
-snapshot. If the existing store has a different history, the snapshot is rejected and the store is
-left unchanged.
+A snapshot is written as a series of byte strings, called pieces. The store can apply commands
+between pieces.
+
+Reading a full snapshot builds a new store, which is returned only if the footer is valid. Reading
+an incremental snapshot updates an existing store in place. The reader first checks that the
+resulting digest (a hash of the whole state) would equal the digest of the store that wrote the
+snapshot. If the digests differ, the snapshot is rejected and the existing store is left unchanged.
+`SnapshotReader` lists the cases in which this check is skipped.
 
 You can write a full snapshot while the store continues to change, or an incremental snapshot with
 only the changes that another store lacks. Both kinds of snapshot are read in pieces of any size:
@@ -108,7 +110,7 @@ class Sink(Protocol[Restored_co]):
         """Add rows. Raise `ImportRefused` if a row is malformed."""
 
     def finish(self, digest: int | None) -> Restored_co:
-        """Return the store after the last row. Raise `ImportRefused` if the rows are inconsistent.
+        """Return the finished store. Raise `ImportRefused` if the added rows are inconsistent.
 
         Args:
             digest: The digest that the store must have, or None to skip that check.
@@ -135,7 +137,7 @@ class SnapshotWriter:
         compress: Whether to compress the frames with zlib; see `FrameWriter`.
 
     Raises:
-        TypeError: `view` is not a view, or another argument has the wrong type.
+        TypeError: `view` is not a view, or `since` is neither an integer nor None.
         ValueError: The view is already closed. Iteration also raises this error if the view or the
             writer is closed before the last piece.
         Exception: An exception from `view.batches(since)` propagates, after the view has been
@@ -272,8 +274,8 @@ class SnapshotReader(Generic[Restored]):
             detect corruption regardless of this option; verification additionally checks that the
             restored state equals the state that was written. An incremental snapshot is verified
             even if `verify` is false. Verification is always skipped if the snapshot has no digest.
-            Verification is also skipped if the snapshot's minor format version is newer than this
-            release writes, because its rows may have unknown fields.
+            Verification is also skipped if the snapshot's minor format version is newer than
+            `MINOR`, because the snapshot's rows may then have unknown fields.
 
     Raises:
         DecodeError: The bytes are corrupt or are not a snapshot. After the first such error, every
@@ -362,7 +364,7 @@ class SnapshotReader(Generic[Restored]):
             return
         if self._sink is None:
             if tag != HEADER:
-                raise DecodeError("malformed", "a snapshot begins with its header")
+                raise DecodeError("malformed", "the snapshot has no header at its start")
             self._sink = self._begin(payload)
             return
         if tag == FOOTER:
@@ -382,7 +384,7 @@ class SnapshotReader(Generic[Restored]):
         header: dict[str, Scalar] = {}
         for name, value in _read_pairs(payload):
             if type(value) not in _SCALARS:
-                raise DecodeError("bad-field", "the header holds something else than plain values")
+                raise DecodeError("bad-field", "a header value is not an int, str, bool or None")
             header[name] = value
         since = header.pop(_SINCE_NAME, None)
         if since is not None and type(since) is not int:
@@ -399,12 +401,12 @@ class SnapshotReader(Generic[Restored]):
             raise DecodeError("damaged", "the footer counts a different number of rows")
         digest = footer.get(_DIGEST_NAME)
         if digest is not None and type(digest) is not int:
-            raise DecodeError("bad-field", "a digest is a number")
+            raise DecodeError("bad-field", "the digest is not an integer")
         self._digest = digest
 
 
 def _read_pairs(payload: bytes) -> list[tuple[str, Any]]:
     pairs = unpack_list(payload)
     if not all(type(pair) is tuple and len(pair) == 2 and type(pair[0]) is str for pair in pairs):
-        raise DecodeError("malformed", "the header or the footer holds something else than pairs")
+        raise DecodeError("malformed", "a header or footer item is not a (name, value) pair")
     return pairs

@@ -3,9 +3,10 @@
 Two replicas that have different digests at the same applied log index have diverged.
 
 The digest is the sum, modulo 2**64, of the hashes of the header and of each row that `View`
-exports. The order of rows does not matter, so the sum for the entries is updated incrementally with
-each change. The digest excludes the change history, but includes the header fields that specify how
-much history is retained.
+exports, except for the rows of the "directories" and "changes" sections. The order of rows does not
+matter, so the sum for the entries can be updated incrementally from each change. Although the
+digest excludes the change history, the digest includes the header fields that specify how much
+history is retained.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ def total(*parts: int) -> int:
 
 
 class EntriesDigest:
-    """The sum of the hashes of all key-value entries in a store, updated when it is requested.
+    """The sum of the hashes of all key-value entries in a store, computed lazily.
 
     The sum is computed from all entries the first time, and is then updated from new changes. The
     sum is not replicated or saved in snapshots. A restored store recomputes the sum and gets the

@@ -11,8 +11,8 @@ update the indexes of all ancestor directories without slicing or hashing string
 may differ between replicas.
 
 Only the first `LEVELS_MAX` levels of a key are indexed, so that a key with many separators does not
-need memory quadratic in the key's length. The index of a deeper prefix is computed by scanning its
-keys.
+need memory quadratic in the key's length. The index of a deeper prefix is computed by scanning the
+keys under that prefix.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class Directories:
         return len(self._numbers)
 
     def index(self, name: str) -> int | None:
-        """Return the revision of the last change under a directory; None if it is not indexed."""
+        """Return the revision of the last change under a directory; None for an unknown name."""
         number = self._numbers.get(name)
         return None if number is None else self.revisions[number]
 
@@ -159,7 +159,7 @@ class Directories:
         The caller must ensure that the directory contains no keys.
 
         Returns:
-            Whether the directory was removed. If so, the parent directory may be empty too.
+            Whether the directory was removed. If so, the parent directory may now be removable too.
         """
         number = self._numbers.get(name)
         if number is None or self._children[number] or self.revisions[number] > floor:

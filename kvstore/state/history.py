@@ -27,8 +27,8 @@ from kvstore.entry import MOD_REVISION, SEQUENCE, Record
 FREED_MAX: Final = 1024
 
 #: The number of (time, sequence number) samples that `History.marks` records per
-#: `Config.history_age`. A change is therefore discarded at most `history_age / MARKS` milliseconds
-#: after it reaches the age limit.
+#: `Config.history_age`. While commands keep advancing logical time, a change is therefore discarded
+#: within about `history_age / MARKS` milliseconds of reaching the age limit.
 MARKS: Final = 16
 
 _NEVER: Final = 1 << 63
@@ -84,7 +84,7 @@ class History:
         return change
 
     def since(self, sequence: int) -> list[Change]:
-        """Return the changes with sequence number `sequence` or greater, in O(changes).
+        """Return the changes with sequence number `sequence` or greater, in O(changes) time.
 
         The caller must ensure that these changes have not been freed.
         """
@@ -149,7 +149,7 @@ class History:
         self.schedule_trim()
 
     def raise_floor(self, revision: int) -> int:
-        """Discard the changes up to and including `revision`; return how many were discarded."""
+        """Compact the changes up to and including `revision`; return the number of changes."""
         before = self.floor_sequence
         self.floor = revision
         self.floor_sequence = self.first_after(revision)
@@ -173,8 +173,8 @@ class History:
     def mark(self, clock: int) -> None:
         """Discard the changes that are older than the age limit at the logical time `clock`.
 
-        To track the age of changes, periodically append (`clock`, `sequence`) to `marks`. The
-        method does nothing if there is no age limit.
+        To track the age of changes, this method also appends (`clock`, `sequence`) to `marks` at
+        intervals. The method does nothing if there is no age limit.
         """
         if self._age is None:
             return

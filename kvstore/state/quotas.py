@@ -81,7 +81,9 @@ class Quotas:
 
         If several quotas would be exceeded, the result names the prefix that sorts first.
 
-        Changes that shrink a subtree are always allowed, even if the subtree is over its quota.
+        The limit on keys is checked only if the changes increase the number of keys, and the limit
+        on bytes only if the changes increase the number of bytes. A subtree that is over its quota
+        can therefore shrink.
 
         Args:
             moves: A (key, keys added, bytes added) tuple for each change.

@@ -22,7 +22,7 @@ LOST: Final = HIDDEN
 
 
 class Sequences:
-    """The next sequence number of each directory.
+    """The counter of each directory: the number that its next sequential key receives.
 
     Attributes:
         table: The next number by directory. The highest value of any counter that was removed is

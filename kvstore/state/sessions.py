@@ -4,7 +4,7 @@ This module holds the sessions by ID, with each session's deadline, keys and bin
 the resources that the session depends on). The module also holds lock delays: the periods after a
 session ends during which its locks cannot be acquired. All times are milliseconds of logical time,
 which is derived from the timestamps in the replicated log. Deadlines therefore survive a leader
-change, a restart and a snapshot.
+change, a restart and a restore from a snapshot.
 
 Source: Consul agent/consul/state/session.go, with deadlines and delays made part of the state.
 """
@@ -30,7 +30,7 @@ class Session:
         ttl: The TTL in milliseconds, before it is multiplied by `Config.session_grace`; None for no
             expiry.
         on_end: Whether the keys that the session has locked are unlocked ("release") or deleted
-            ("delete") when the session ends.
+            ("delete") when the session ends. Keys that the session owns are always deleted.
         lock_delay: Milliseconds for which the session's locks cannot be acquired after the session
             ends.
         bindings: Names of resources that the session depends on. An `Invalidate` of any of these
@@ -83,9 +83,8 @@ class Sessions:
     def lasts(self, id_: str, now: int) -> bool:
         """Return whether a session exists and has not reached its deadline at `now`.
 
-        A session that has reached its deadline continues to exist until the next `Tick`. Such a
-        session must not lock or own new keys, because that `Tick` would immediately release or
-        delete them.
+        A session that has reached its deadline continues to exist until a `Tick` ends it. Such a
+        session must not lock or own new keys, because that `Tick` would release or delete the keys.
         """
         deadline = self.deadlines.table.get(id_)
         return id_ in self.table if deadline is None else deadline > now

@@ -1,8 +1,8 @@
-"""The store's replicated state. Commands change keys only through the `State` class.
+"""The store's replicated state. Commands change keys through a `State` or through a `Draft`.
 
 This module keeps the parts of the state consistent by applying the effects of each change to
-sessions, deadlines and quotas. It contains no command logic. The commands are implemented in
-`kvstore.applying`, using the interface that `State` shares with `Draft`, which holds a
+sessions, deadlines and quotas. The module contains no command logic. The commands are implemented
+in `kvstore.applying`, using the interface that `State` and `Draft` share. A `Draft` holds a
 transaction's uncommitted changes.
 """
 
@@ -32,7 +32,7 @@ Move: TypeAlias = tuple[str, Record | None, int | None, LockAndTtl | None]
 
 
 class State:
-    """The state that is identical on every replica.
+    """The store's replicated state, and the context of the command that is being applied.
 
     Attributes:
         config: The configuration.
@@ -51,7 +51,7 @@ class State:
         answer_max: The maximum size in bytes of the current command's result, or None for no limit.
         sessions: Sessions, their deadlines, and lock delays.
         deadlines: The expiry times of keys that have a TTL.
-        sequences: The next sequence number of each directory that has a counter.
+        sequences: The per-directory counters for sequential keys.
         quotas: The limits and the usage of subtrees.
         acl: Policies, roles and tokens.
         guarded: Whether access control is enabled.
@@ -131,7 +131,7 @@ class State:
         return self.deadlines.arm(key, self.clock, ttl)
 
     def put_sequence(self, directory: str, number: int) -> None:
-        """Set a directory's next sequence number; 0 removes the directory's counter."""
+        """Set the number of a directory's next sequential key; 0 removes the counter."""
         self.sequences.put(directory, number)
 
     def over_limit(self, moves: Sequence[Move]) -> Refusal | None:
@@ -170,7 +170,7 @@ class State:
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
         """Return (key, deletion revision) for each key in a range deleted after `since`.
 
-        The pairs are in key order.
+        Keys that were created again after their deletion are omitted. The pairs are in key order.
         """
         return self.tree.deleted_between(low, high, since)
 

@@ -139,8 +139,8 @@ class Tree:
     ) -> None:
         """Record a transaction's net change to a key in the history and the directory revisions.
 
-        The caller must already have added the key to `self.keys` or removed the key from
-        `self.keys`, if the change creates or deletes the key.
+        For a creation, the caller must already have added the key to `self.keys`. For a deletion,
+        the caller must already have removed the key from `self.keys` and `self.records`.
         """
         history = self.history
         sequence = history.sequence
@@ -237,7 +237,8 @@ class Tree:
     def index_below(self, name: str) -> int:
         """Return the revision of the last change to any key below the directory `name`.
 
-        `name` must be a directory that `directories` tracks, or "" for the whole tree.
+        `name` must be a directory of at most `LEVELS_MAX` levels, or "" for the whole tree. The
+        result for "" is `visible_revision()`.
 
         For an empty directory whose history was compacted, the result is the lower of the oldest
         readable revision (`history.floor`) and the result for the parent directory. The result for
@@ -275,10 +276,13 @@ class Tree:
     def index_between(self, low: str, high: str | None, directory: str) -> int:
         """Return the revision of the last change in a key range, based on the retained history.
 
+        A deletion may have been compacted, so the result is never less than the lower of
+        `history.floor` and `index_below(directory)`.
+
         Args:
             low: The first key of the range.
             high: The exclusive end of the range, or None for no upper bound.
-            directory: A directory that contains the whole range and that `directories` tracks.
+            directory: A directory of at most `LEVELS_MAX` levels that contains the whole range.
 
         Complexity: O(keys in the range).
         """
@@ -305,7 +309,7 @@ class Tree:
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
         """Return (key, deletion revision) for each key in a range deleted after `since`.
 
-        The pairs are in key order.
+        Keys that were created again after their deletion are omitted. The pairs are in key order.
 
         Complexity: O(tombstones in the range).
         """

@@ -2,17 +2,18 @@
 
 Record the clients' requests and responses with `Recorder`, or read them from a Jepsen log, and
 `check` them against a sequential model. A history is illegal if it is not linearizable. The report
-on an illegal history shows the shortest window (time interval) that contains a violation. `picture`
-renders a report as an HTML page.
+on an illegal history shows a window (time interval) that contains a violation and is as short as
+the checker can make it. `picture` renders a report as an HTML page.
 
 - If `Recorder.returned` is never called for an operation, the operation may take effect at any time
   after its call, or never.
 - The models are `Registers`, `Queues`, `Sets` and `Locks`, or your own `Model`. Each key is checked
   separately, so set `key` in each request if the system has more than one register, queue, set or
   lock.
-- The check stops at the first violation, unless you pass `find_all=True`. The check also stops,
-  with the verdict `UNDECIDED`, when it has called `Model.step` about `steps` times. A report is
-  truthy only if the history is linearizable, so `assert check(...)` works.
+- The check stops at the first violation, unless you pass `find_all=True`. The check also stops
+  when it has called `Model.step` about `steps` times; the verdict is then `UNDECIDED`, unless a
+  violation was found. A report is truthy only if the history is linearizable, so
+  `assert check(...)` works.
 - `check` raises `ValueError` if no operation in the history has a response that the model can
   verify, unless you pass `allow_empty=True`.
 

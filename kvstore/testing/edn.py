@@ -2,12 +2,12 @@ r"""A parser for the subset of EDN (Clojure's data notation) that Jepsen histori
 
 This module handles only the syntax; `kvstore.testing.jepsen` interprets the fields. The following
 EDN values are converted to Python values: nil, booleans, numbers, strings, keywords (as strings
-with their colon) and vectors of these (as tuples). Other values, such as exceptions and sets, only
-need to be well formed, and become `OTHER`. Tags are skipped, so `#jepsen.history.Op{...}` is read
-as a plain map.
+with their colon) and vectors or lists of these values (as tuples). Other values, such as exceptions
+and sets, only need to be well formed, and become `OTHER`. Tags are skipped, so
+`#jepsen.history.Op{...}` is read as a plain map.
 
 The existing EDN libraries for Python build persistent collections with a parser generator. Using
-one would add a dependency and be many times slower on a long history.
+such a library would add a dependency and be many times slower on a long history.
 
 Source: edn-format.org.
 
@@ -39,7 +39,7 @@ class Other(Enum):
 
 
 OTHER: Final = Other.OTHER
-"""The placeholder for unconverted EDN values: maps, sets, symbols and characters."""
+"""The placeholder for unconverted EDN values, such as maps, sets, symbols and characters."""
 
 Value: TypeAlias = bool | int | float | str | tuple["Value", ...] | Literal[Other.OTHER] | None
 
@@ -70,7 +70,7 @@ class EdnError(ValueError):
     """The input is not valid EDN.
 
     Attributes:
-        place: The offset of the first invalid character.
+        place: The character offset of the error, such as the start of an unclosed collection.
     """
 
     def __init__(self, place: int, reason: str) -> None:

@@ -16,7 +16,7 @@ supported, and the format is detected from the start of the input:
       2024-05-02 10:11:12,123{GMT}  INFO  [jepsen worker 4] jepsen.util: 4  :ok  :write  3
 
 - Porcupine's key-value logs: maps with a `:key`, and `:get`, `:put` and `:append` for operations.
-  Their keys start as empty strings, so check them with `Registers("")`.
+  The initial value of each key is the empty string, so check these logs with `Registers("")`.
 
 `:ok` means that the operation took effect, and `:fail` means that it did not. `:info` means that
 the operation may take effect at any time or never, so it is recorded as an operation that never
@@ -29,8 +29,9 @@ expected value. A compare-and-set that fails with a reason, such as a trailing `
 In a history with several keys (jepsen.independent), each value is written as `[key value]`, for
 example `[7 3]`, `[7 nil]` or `[7 [3 0]]`.
 
-The reader does not open files. Pass a string, bytes (in any encoding, optionally compressed with
-gzip) or an open file. Invalid input raises `LogError`, with the line number and the reason.
+The reader does not open files. Pass a string, bytes or an open file. Bytes may be compressed with
+gzip, and are decoded as UTF-8, UTF-16 or UTF-32, with Latin-1 as the fallback. Invalid input raises
+`LogError`, with the line number and the reason.
 
 >>> log = "0 :invoke :read nil\n0 :ok :read 3\n"
 >>> [(each.client, each.input, each.output) for each in read_jepsen_log(log)]
@@ -155,7 +156,8 @@ def _joined(lines: list[Any], end: Any, nothing: Any) -> Any:
 def _decoded(data: bytes) -> str:
     """Decode the bytes of a log to a string, falling back to Latin-1.
 
-    A wrong code page is harmless, because the checker only compares values for equality.
+    Decoding another 8-bit encoding as Latin-1 is harmless, because the checker only compares values
+    for equality.
     """
     try:
         return decode_saved(data, code_page="latin-1")

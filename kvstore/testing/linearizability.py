@@ -2,8 +2,8 @@
 
 `check` splits the history into parts, one for each `Model.key`, and searches each part separately
 (see `kvstore.testing.search`). The parts take turns using one shared budget of `Model.step` calls,
-so a part that is expensive to search cannot hide a violation in another part. The checker has no
-clock: pass `expired` to set a time limit.
+so a part that is expensive to search does not starve the other parts. The checker has no clock:
+pass `expired` to set a time limit.
 
 >>> from kvstore.testing.histories import Operation
 >>> from kvstore.testing.models import Read, Registers, Write
@@ -71,12 +71,12 @@ def check(
     Args:
         model: The sequential specification of the system.
         history: The operations, in any order.
-        steps: The maximum number of calls to `Model.step`, at least 1. The same history with the
-            same limit always produces the same report.
+        steps: The approximate maximum number of calls to `Model.step`, at least 1. Unless `expired`
+            stops the check, the same history with the same limit always produces the same report.
         expired: A callback that is called regularly and stops the check by returning True. To limit
             the time, pass `lambda: time.monotonic() > deadline`.
-        find_all: Whether to continue after a violation, until every key has a verdict or the
-            `steps` limit is reached.
+        find_all: Whether to continue after a violation, until every key has a verdict, the `steps`
+            limit is reached, or `expired` returns True.
         allow_empty: Whether to accept a history that has no output to compare with the model, such
             as an empty history. Such a history is linearizable regardless of the system's
             behaviour.

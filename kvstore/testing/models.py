@@ -91,7 +91,10 @@ class Model(Generic[StateT, InputT, OutputT]):
         return True
 
     def validate(self, history: Sequence[Operation]) -> None:
-        """Raise ValueError if the history contains an obvious recording error."""
+        """Raise ValueError if the history has an obvious recording error.
+
+        The default implementation checks nothing.
+        """
 
     def describe_operation(
         self, request: InputT, output: OutputT | Literal[Unknown.UNKNOWN]
@@ -390,7 +393,7 @@ class Queues(Model[tuple[Hashable, ...], QueueInput, Any]):
 
 @attrs.frozen
 class Add:
-    """Adds an element to the set, and returns whether the element was new."""
+    """A request that adds `element` to the set, and returns whether the element was new."""
 
     element: Hashable
     key: Hashable = None
@@ -406,7 +409,7 @@ class Remove:
 
 @attrs.frozen
 class Contains:
-    """Returns whether an element is present."""
+    """A request that returns whether `element` is in the set."""
 
     element: Hashable
     key: Hashable = None

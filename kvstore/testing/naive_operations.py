@@ -1,4 +1,4 @@
-"""The write operations of `NaiveStore`: one function for each command that may change a key."""
+"""The write operations of `NaiveStore`, such as `Put`, `Delete` and `Lock`: one function each."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The execution context of one command in the naive model.
+"""The execution context of one command in `NaiveStore`, the reference model of the store.
 
 `Run` provides the permission checks, limits, writes and deletions that commands share. Any step may
 raise `Refused`. `NaiveStore` then discards the copy of the state that the command modified.
@@ -73,7 +73,10 @@ class Run:
             self.index = self.newest + 1
 
     def end_revision(self) -> None:
-        """Record the changed entries as one revision; later changes get the next revision."""
+        """Record the changed entries as one revision.
+
+        If `Config.counted_from` is set, later changes get the next revision.
+        """
         state, before, index = self.state, self.before, self.index
         for key in list(state.causes):
             old, new = before.get(key), state.entries.get(key)

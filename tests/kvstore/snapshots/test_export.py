@@ -210,7 +210,7 @@ def test_a_store_that_was_made_wrong_is_refused_by_its_digest() -> None:
     reader.feed(taken(store))
 
     assert store.clock_offset != 5
-    with pytest.raises(DecodeError, match="bad-state: the digest is not the one"):
+    with pytest.raises(DecodeError, match="bad-state: the restored store's digest differs"):
         reader.finish()
 
 
