@@ -5,14 +5,16 @@ that were declared dead or could not be reached. An address does not identify a 
 address may since have been assigned to another member, possibly in another cluster. A lost member
 is therefore pinged by name, with one small packet, and a push/pull follows only if the member
 responds. Two kinds of seeds are contacted without that ping: seeds at which no member was ever
-reached, and host names, which may resolve to a different address each time.
+reached, and host names, which may resolve to a different address each time. A member that has no
+live peers contacts all of its seeds without that ping.
 
 The cluster's total rate of contact attempts is independent of the cluster's size, and each of n
 members makes 1/n of the attempts. A seed or a dead member's address therefore receives no more
 packets from a thousand members than from three.
 
-Source: foca's periodic announce to down members; ScaleCube's sync with seeds. memberlist has no
-such mechanism, so the two sides stay separate forever (memberlist #222).
+Source: the SWIM libraries foca (periodic announcements to dead members) and ScaleCube (periodic
+state exchanges with seeds). HashiCorp's memberlist has no such mechanism, so the two sides of a
+long partition stay separate forever (memberlist #222).
 """
 
 from __future__ import annotations
@@ -45,7 +47,8 @@ class _Seed:
         address: The address as the application passed it.
         reached: Whether a member was ever reached at the address. If that member is later declared
             dead, it is pinged by name, like any other dead member.
-        failing_since: When the address stopped responding; None if the last attempt succeeded.
+        failing_since: When the address stopped responding; None if the last attempt succeeded, or
+            if no attempt has finished yet.
     """
 
     address: Address
@@ -118,11 +121,11 @@ class Healer:
     def remember(self, name: str, address: Address) -> None:
         """Remember a dead or unreachable member that is not in the table, to ping it later.
 
-        If more than `remembered_max` members are remembered, a member from the middle of the list,
-        which is in order of insertion, is dropped. The members that were lost first and last are
-        kept, because a partition may begin before or after a series of crashes that fills the list.
-        Members at seed addresses are dropped only if no other member can be dropped, because a seed
-        may be the only member that both sides of a partition remember.
+        If more than `remembered_max` members are remembered, one member is dropped from the middle
+        of the list, which is ordered from oldest to newest. The members that were lost first and
+        last are kept, because a partition may begin before or after a series of crashes that fills
+        the list. Members at seed addresses are dropped only if no other member can be dropped,
+        because a seed may be the only member that both sides of a partition remember.
         """
         limit = self._core.config.remembered_max
         self._remembered.pop(name, None)
@@ -170,8 +173,9 @@ class Healer:
     def _ask_the_lost(self, share: float) -> None:
         """Ping a random fraction `share` of the dead members; push/pull with any that responds.
 
-        The number of pings grows with the number of lost members. The time to find a reachable
-        member therefore does not depend on how many members are permanently lost.
+        The number of pings grows with the number of lost members, up to `ASKED_MAX` per round.
+        Below that limit, the time to find a reachable member therefore does not depend on how many
+        members are permanently lost.
         """
         random = self._core.rng.random
         lost = self._lost()
@@ -224,11 +228,12 @@ class Healer:
             self._contact(missing)
 
     def _is_due(self, key: Address, share: float, *, alone: bool) -> bool:
-        """Return whether to try a seed now; remove a seed that has failed for `remembered_time`.
+        """Return whether to try a seed in this round.
 
         A member without live peers tries all seeds, because a seed may have started late or been
         replaced. A member with live peers tries only seeds that are host names or at which no
-        member was ever reached, each with the probability `share`.
+        member was ever reached, each with the probability `share`. Such a member also removes a
+        seed of either kind that has been failing for longer than `remembered_time`.
         """
         if alone:
             return True

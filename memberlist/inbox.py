@@ -1,7 +1,7 @@
 """Dispatch each message of a packet to the component that handles its type.
 
-This module owns the table of message types, and the limit on the number of pings in one packet. It
-is independent of packet layers (packet.py) and protocol rules (membership.py, detector.py).
+This module owns the table of message types, and the limit on the number of pings in one packet.
+Packet decoding is in packet.py, and the protocol rules are in membership.py and detector.py.
 
 Source: memberlist `net.go` (handleCommand).
 """
@@ -69,8 +69,8 @@ class Inbox:
         """Handle the parts of a compound or compressed message, and skip malformed parts.
 
         If a part is a ping or an ack that was meant for another member, the remaining parts are
-        dropped. Those parts were meant for the previous member at this address, which may belong to
-        another cluster.
+        dropped. Those parts were meant for a member that previously had this address, and that
+        member may belong to another cluster.
         """
         parts, lost = self._split(message)
         core = self._core

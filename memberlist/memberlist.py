@@ -113,8 +113,8 @@ class Memberlist:
         user_state: Returns the application state for a push/pull; its argument is True for a join.
         accept: Called with the record of each new or changed member. Return False to reject the
             record.
-        accept_merge: Called with the peer's member records during a join. Return False to reject
-            the join.
+        accept_merge: Called with the peer's member records during a join, whichever side is
+            joining. Return False to reject the join.
         stream_ping: Returns whether a member may be pinged over TCP; used only if
             `config.stream_pings` is set.
         known: Members to treat as alive at the start, for example from a snapshot. If some of these
@@ -243,7 +243,10 @@ class Memberlist:
 
     @property
     def members(self) -> tuple[Node, ...]:
-        """The members that are alive or suspect, including this member, in a stable order. O(n)."""
+        """The members that are alive or suspect, in a deterministic order. O(n).
+
+        The result includes this member, unless this member is leaving or has left.
+        """
         return tuple(node for node in self._table if node.state <= SUSPECT)
 
     @property
@@ -262,7 +265,7 @@ class Memberlist:
 
     @property
     def stats(self) -> Stats:
-        """The state machine's counters; read-only."""
+        """The state machine's counters. Do not modify the returned object."""
         return self._core.stats
 
     @property
@@ -280,11 +283,15 @@ class Memberlist:
 
     @property
     def is_over(self) -> bool:
-        """Whether this member has finished leaving; if so, inputs are ignored until `rejoin`."""
+        """Whether this member has finished leaving.
+
+        If so, then until `rejoin` is called, network inputs and timeouts are ignored, and calls
+        such as `join`, `broadcast` and `message` raise `NotRunning`.
+        """
         return self._over
 
     def dump(self) -> dict[str, Any]:
-        """Return the whole state as plain values, for a bug report. O(n)."""
+        """Return a summary of the state as plain values, for a bug report. O(n)."""
         return {
             "name": self.name,
             "now": self._core.now,
@@ -540,9 +547,10 @@ class Memberlist:
     def look_for(self, name: str, address: Address, now: float) -> None:
         """Ping the member `name` at `address`, and exchange member lists if it responds.
 
-        Dead members are contacted automatically for `config.remembered_time` seconds, so this call
-        is needed only for other members or for an immediate attempt. If a different member now has
-        the address, that member receives one ping and no state is exchanged. This member therefore
+        This member automatically retries up to `config.remembered_max` dead members for
+        `config.remembered_time` seconds. Use this method to contact a member that is not being
+        retried, or to make an attempt immediately. If a member with a different name now has
+        `address`, that member receives one ping and no state is exchanged. This member therefore
         cannot join another cluster by mistake.
 
         Raises:
@@ -575,16 +583,18 @@ class Memberlist:
     def update_address(self, address: Address, now: float) -> None:
         """Change this member's advertised address, and gossip it with a higher incarnation.
 
-        The driver must already listen on the new address. The member table and the active
-        suspicions are unchanged. Other members first ping the old address, and accept the new
-        address if no response arrives within twice `config.probe_timeout`. If the old address still
-        responds, the other members report a `NameConflict` until this member notifies them of the
-        move. Go's memberlist accepts a new address only after a member has left. In a pool with
-        Serf or Consul agents, call `leave`, wait for `MemberlistLeft`, then call this method and
-        `rejoin`.
+        The driver must already listen on the new address. This member keeps its records of the
+        other members, and its active suspicions. Other members first ping the old address, and
+        accept the new address if no response arrives within twice `config.probe_timeout`. If the
+        old address still responds, the other members report a `NameConflict` until this member
+        notifies them of the move, which it does automatically. By default, HashiCorp's memberlist
+        accepts a known member's new address only after that member has left. In a cluster with Serf
+        or Consul agents, therefore, call `leave`, wait for `MemberlistLeft`, then call this method
+        and `rejoin`.
 
         Raises:
-            ValueError, TypeError: `address` is not an address at which peers can reach this member.
+            ValueError, TypeError: `address` is not a valid `(ip, port)` pair, its IP is unspecified
+                (such as `0.0.0.0`), or this member is addressed by name.
             PayloadTooLarge: The metadata would not fit a packet together with the longer address.
         """
         if self._messages is not None:
@@ -597,7 +607,9 @@ class Memberlist:
         self._exchanges.push_pull_next()
 
     def update_ping_payload(self, payload: bytes, now: float) -> None:
-        """Attach `payload`, such as a network coordinate, to every future ack.
+        """Attach `payload`, such as a network coordinate, to this member's future acks.
+
+        Acks over TCP, and acks that this member relays for an indirect ping, carry no payload.
 
         Raises:
             PayloadTooLarge: An ack with `payload` would not fit a packet.
@@ -611,11 +623,12 @@ class Memberlist:
     def broadcast(
         self, payload: bytes, now: float, *, key: str | None = None, priority: int = 0
     ) -> int:
-        """Gossip a payload to all members, and return the broadcast's ID.
+        """Gossip a payload to randomly chosen members, and return the broadcast's ID.
 
         Outputs: one `BroadcastFinished`. Each receiver emits `MessageReceived`, possibly more than
-        once. As in memberlist, the receiving application must detect duplicates, and must forward
-        each new payload by calling `broadcast`.
+        once. As in HashiCorp's memberlist, receivers do not forward the payload automatically. To
+        spread the payload to all members, the receiving application must detect duplicates, and
+        must forward each new payload by calling `broadcast`.
 
         Args:
             payload: The data, which must fit in a packet together with its headers.
@@ -641,7 +654,7 @@ class Memberlist:
     def cancel_broadcast(self, number: int, now: float) -> bool:
         """Stop gossiping a broadcast; return whether it was still queued.
 
-        Outputs: `BroadcastFinished` with the outcome `DROPPED`, if it was still queued.
+        Outputs: `BroadcastFinished` with the outcome `DROPPED`, if the broadcast was still queued.
         """
         check_type(number, int, "number")
         self._advance(now)
@@ -655,7 +668,8 @@ class Memberlist:
         Outputs: one `MessageDelivered` or `MessageFailed` if the message is reliable.
 
         Args:
-            to: A member's name. A best-effort message may also be sent to any address.
+            to: A member's name. A best-effort message (`reliable=False`) may instead be sent to an
+                address, which need not belong to a known member.
             payload: The data. A best-effort payload must fit in a packet, and a reliable payload
                 must not exceed `config.user_message_size_max`.
             now: The current time.

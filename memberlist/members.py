@@ -1,8 +1,8 @@
 """The member table, its probe order, and random selection of members.
 
-This module owns the records, the probe rotation, and the time at which a member stopped being
-alive. The table stores records without applying any protocol rules. No method on the
-packet-handling path scans the table.
+This module owns the records, the probe order, and the time at which each suspect, dead or left
+member entered its current state. The table stores records without applying any protocol rules. No
+method on the packet-handling path scans the table.
 
 Source: SWIM section 4.3 (round robin over a shuffled list); memberlist `state.go`, `util.go`.
 """
@@ -32,9 +32,9 @@ class MemberTable:
     """Every known member by name, including this member.
 
     The order in which members are probed comes from a Fisher-Yates shuffle that advances by one
-    step per probe. Each round of probes is a uniformly random permutation of the members, and a new
-    member gets a random position in the current round. The whole table is therefore never shuffled
-    in a single step.
+    step per probe, so the whole table never has to be shuffled in one operation. Each round of
+    probes is a uniformly random permutation of the members, and a new member gets a random position
+    in the current round.
     """
 
     __slots__ = (
@@ -91,8 +91,10 @@ class MemberTable:
     def settle(self) -> None:
         """Save memory by sharing records with other tables in this process.
 
-        After the table has switched to shared records, iteration is ordered by name. This fixed
-        order keeps a member's behaviour independent of the other tables' contents.
+        The call does nothing if the table has fewer than `_SHARED_FROM` members, or already shares
+        nearly all of its records. After the table has switched to shared records, iteration is
+        ordered by name. This fixed order keeps a member's behaviour independent of the other
+        tables' contents.
         """
         records = self._records
         if self._size < _SHARED_FROM or 16 * len(records) <= self._size:
@@ -220,8 +222,9 @@ class MemberTable:
     ) -> list[Node]:
         """Return up to `k` distinct random alive members, excluding this member.
 
-        In a large table, at most 3 x `k` names are sampled. If fewer than `k` of them are eligible,
-        or the table is small, all members are scanned, so that eligible members are always found.
+        In a large table, at most 3 x `k` names are chosen at random first. If those names include
+        fewer than `k` eligible members, or the table is small, all members are scanned, so that
+        eligible members are always found.
 
         Args:
             k: The number of members to return; >= 0.
@@ -268,7 +271,7 @@ class MemberTable:
         return any(node.state is SUSPECT for node in self.not_alive())
 
     def not_alive(self) -> list[Node]:
-        """Return the members that are not alive, ordered by when their current state began."""
+        """Return the members that are not alive, ordered by when they stopped being alive."""
         return [node for name in self._since if (node := self.get(name)) is not None]
 
     def check_invariants(self) -> None:

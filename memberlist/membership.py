@@ -1,8 +1,9 @@
 """The rules for accepting claims about members: alive, suspect, dead, left.
 
-Every state change of a known peer goes through `_store`. This member's own record changes only in
-`renew`, `move` and `leave`. This module manages suspicions and refutation, and decides whether a
-member may change its address. The module is independent of probes, packets and streams.
+Except in `stop`, every state change of a known peer goes through `_store`. This member's own record
+changes only in `renew`, `move` and `leave`. This module manages suspicions and refutation, and
+decides whether a member may change its address. The module is independent of probes, packets and
+streams.
 
 A claim is any statement about a member in a message. An `AddressClaim` is a claim that can't be
 decided until an address has been pinged.
@@ -46,7 +47,8 @@ from memberlist.versions import verify_protocol
 from memberlist.wire.codec import encode_alive, encode_dead, encode_suspect
 from memberlist.wire.messages import Dead, PushPull, Suspect
 
-#: The number of gossip rounds that a suspected member gets to learn of a suspicion and refute it.
+#: The number of gossip rounds for which a local suspicion must have lasted before a peer's dead
+#: message is accepted. The delay gives the suspected member time to refute the suspicion.
 REFUTATION_ROUNDS = 10
 #: Seconds for which a confirmed name conflict is neither checked nor reported again.
 CONFLICT_QUIET_TIME = 30.0
@@ -100,7 +102,8 @@ class Membership:
             accept_merge: The application's filter, which returns False to reject a join.
             ask: Pings an address up to twice to check whether a named member is there, and passes
                 the result to a callback. Returns False if too many pings are pending.
-            forgotten: Called with each dead member that is removed from the table.
+            forgotten: Called with each dead member that is removed from the table, unless `forget`
+                removed the member.
         """
         self._core = core
         self._table = table
@@ -195,7 +198,7 @@ class Membership:
         self._core.emit(NodeRefused(node, reason))
 
     def _correct(self, known: Node, to: Address) -> None:
-        """Send a member the stored record about itself, after it announced an old incarnation.
+        """Send the stored record `known` to its member, which announced an old incarnation.
 
         Deviation: memberlist does not correct a restarted member's stale incarnation until the next
         push/pull (memberlist #311).
@@ -219,12 +222,14 @@ class Membership:
         """Handle an alive message that gives a known member a different address.
 
         A member that left may change its address immediately. A dead member may change its address
-        after `dead_reclaim_time`. Otherwise the old address is pinged first.
+        after `dead_reclaim_time`, unless that setting is 0. Otherwise the old address is pinged
+        first.
 
-        Deviation: memberlist has only the global timer (memberlist #307), and accepts a move with a
-        lower incarnation. Here the incarnation must always be higher, so that a stale record cannot
-        move a member. If a member restarts elsewhere with a lower incarnation and its old address
-        does not respond, this member sends it a suspect message, forcing a higher incarnation.
+        Deviation: HashiCorp's memberlist relies on `dead_reclaim_time` and does not ping the old
+        address (memberlist #307). It also accepts a move with a lower incarnation. Here the
+        incarnation must always be higher, so that a stale record cannot move a member. If a member
+        restarts elsewhere with a lower incarnation and its old address does not respond, this
+        member sends it a suspect message, forcing a higher incarnation.
         """
         if node.incarnation > known.incarnation and self._may_move(known):
             self._welcome(node, known)
@@ -243,7 +248,8 @@ class Membership:
         """Check an address change by ping, unless a check is pending or a conflict was just found.
 
         If a higher incarnation for the same address is announced during the ping, the pending claim
-        takes that newer record, because the claiming member ignores suspicions of older ones.
+        is updated to the newer record. Otherwise `_decide_claim` might send the member a suspect
+        message with an outdated incarnation, which the member would ignore.
         """
         if bool(claim.other.ip) != bool(self._table.own.ip):  # Wrong kind of transport.
             self._refuse(claim.other, "bad-address")
@@ -288,8 +294,8 @@ class Membership:
         self._disputed[existing.name] = self._core.now + CONFLICT_QUIET_TIME
         if existing.name != self._core.name:  # That member may not know of the conflict yet.
             self._news.send_plain(existing.address, encode_alive(other))
-            # The other address may now belong to another cluster, which would accept this member's
-            # record.
+            # Ping the other address before sending it the existing record. The address may now
+            # belong to a member of another cluster, which would accept the record.
             self._ask(existing.name, other.address, partial(self._notify_double, existing, other))
         self._core.stats.reject("name-conflict")
         self._core.emit(NameConflict(existing, other))
@@ -374,8 +380,9 @@ class Membership:
     def _expire(self, name: str) -> None:
         """Declare a member dead when its suspicion timer expires.
 
-        If this process was paused, the refutation may still be buffered. The suspicion is then
-        extended once, by the minimum suspicion timeout counted from now.
+        If the timer fires more than `probe_timeout` late, this process was probably paused, and a
+        refutation may be waiting in the socket's buffer. Unless `blame_lateness` is set, the
+        suspicion is then extended once, by the minimum suspicion timeout counted from now.
         """
         running = self._running[name]
         suspicion, config = running.suspicion, self._core.config
@@ -442,8 +449,9 @@ class Membership:
     def _could_refute(self, known: Node, verdict: Dead) -> bool:
         """Return whether a member that others declared dead had time to refute the suspicion.
 
-        If the local suspicion is absent or younger than `REFUTATION_ROUNDS` gossip rounds, return
-        False and treat the dead message as a suspicion with the minimum timeout.
+        The result is True only if a local suspicion of the dead message's incarnation has lasted at
+        least `REFUTATION_ROUNDS` gossip rounds. Otherwise, return False and treat the dead message
+        as a suspicion with the minimum timeout.
 
         Deviation: memberlist accepts the dead message immediately. But if the sender can reach only
         some members, its earlier suspect messages may have been lost, so that the suspected member
@@ -466,7 +474,7 @@ class Membership:
         return False
 
     def _store(self, node: Node) -> None:
-        """Store another member's record, and cancel the timers that its new state does not need."""
+        """Store another member's record, and update the timers to match the member's new state."""
         name = node.name
         timers = self._core.timers
         self._table.store(node, self._core.now)
@@ -532,19 +540,21 @@ class Membership:
     def _explain_move(self, former: Node, to: Address | None) -> None:
         """Report this member's new address to a peer that still has the former address.
 
-        The peer is sent a leave message for the former record, and then the current record. A ping
-        would not reveal the move, because the former address may still respond.
+        The peer is sent a leave message for the former record, and then the current record. The
+        peer cannot verify the move by pinging the former address, because this member may still
+        respond there.
         """
         if to is not None:
             self._news.send_plain(to, encode_dead(former.incarnation, former.name, former.name))
             self._news.send_plain(to, self.own_message())
 
     def _refute(self, claimed: int, accuser: str, claim: str, source: Address | None) -> None:
-        """Refute a claim: gossip an alive message with a higher incarnation, also to `source`.
+        """Gossip an alive message with a higher incarnation, and send a copy to `source`.
 
         Deviation: memberlist's 32-bit incarnation wraps around to 0, which evicts a member
-        permanently (memberlist #358). Here the incarnation stays at the maximum. Suspect and dead
-        messages with the maximum incarnation are ignored, because they cannot be refuted.
+        permanently (memberlist #358). Here the incarnation stays at the maximum. If a received
+        suspect or dead message about a peer has the maximum incarnation, the message is ignored,
+        because the peer could not refute it.
         """
         own = self._table.own
         incarnation = min(max(own.incarnation, claimed) + 1, INCARNATION_MAX)
@@ -565,8 +575,9 @@ class Membership:
         """Send this member's record to a peer that gossips a claim that was already refuted.
 
         Deviation: memberlist ignores the stale claim. A peer that lost every copy of the refutation
-        then declares this member dead although its probes succeed (seen at 30 % loss). Nothing is
-        sent for one probe interval after a refutation, while that refutation may be in transit.
+        then declares this member dead although this member responds to probes (observed at 30 %
+        packet loss). This method sends nothing during the first probe interval after a refutation,
+        because that refutation may still be in transit.
         """
         if known is None or known.name != self._core.name or source is None:
             return

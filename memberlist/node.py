@@ -1,8 +1,8 @@
 """The record of one member: name, address, metadata, incarnation and state.
 
 This module defines `Node`, which the member table, the codec and the application all use. The
-module also converts IP addresses between their string and packed forms. It is independent of rules,
-queues and time.
+module also converts IP addresses between their string and packed forms. It does not depend on
+protocol rules, gossip queues or the clock.
 
 Source: SWIM section 4.2 (incarnations), memberlist `state.go`, `net.go`.
 """
@@ -52,9 +52,10 @@ class Node:
         name: The member's name, which is unique in the cluster; 1 to `NAME_SIZE_MAX` bytes of
             UTF-8.
         address: The address at which the member receives packets and streams.
-        meta: The application's metadata, at most 512 bytes, as in memberlist.
-        versions: Six bytes: the minimum, maximum and current protocol version, followed by the same
-            three versions of the application.
+        meta: The application's metadata, at most 512 bytes, as in HashiCorp's memberlist.
+        versions: Six bytes: the minimum, maximum and current protocol version, followed by the
+            minimum, maximum and current version of the application's protocol. The value is empty
+            if the member's versions are unknown.
         incarnation: 0 to `INCARNATION_MAX`; only the member itself increments the incarnation.
         state: Whether the member is alive, suspect, dead or has left.
         ip: The IP of `address` in 4 or 16 bytes, as on the wire; empty for `(name, 0)`.
@@ -217,15 +218,17 @@ def canonical(address: Address) -> Address:
 def parse_address(text: str, port: int) -> Address:
     """Parse `host`, `host:port`, `[ipv6]` or `[ipv6]:port`, with an optional `name/` prefix.
 
-    The host may be a DNS name: the driver resolves it when it opens the stream.
+    The `name/` prefix is ignored. The host may be a DNS name, which the driver resolves when it
+    opens a stream.
 
     Args:
         text: The address as the user entered it.
         port: The port to assume when the text has none; 1 to 65535.
 
     Raises:
-        ValueError: `text` has no host, contains only a port or several addresses, or has a port
-            that is not a number from 1 to 65535.
+        ValueError: `text` has no host, contains a comma or misplaced IPv6 brackets, or has a port
+            that is not a number from 1 to 65535. A host that is a number from 1024 to 65535 is also
+            rejected, because it is probably a port.
 
     >>> parse_address("web1/[::1]:7000", 7946), parse_address("10.0.0.5", 7946)
     (('::1', 7000), ('10.0.0.5', 7946))

@@ -100,7 +100,7 @@ class ProbeRecord:
     Attributes:
         node: The name of the member that was probed.
         sent_at: When the direct ping was sent, in seconds on the caller's clock.
-        ended_at: When the probe failed or was acknowledged.
+        ended_at: When the probe ended, in seconds on the caller's clock.
         helpers: Names of the members that were sent an indirect ping request.
         nacks: The number of `helpers` that sent a nack, which reports that the probed member did
             not respond to the helper's ping.
@@ -125,8 +125,9 @@ class Evidence:
     """Why a member is suspected or was declared dead.
 
     Attributes:
-        suspected_by: The name of the first member to raise the suspicion. The value is the local
-            member's name if a local probe started the suspicion.
+        suspected_by: The name of the member whose claim started the local suspicion. The value is
+            the local member's name if a local probe, or a record in a push/pull, started the
+            suspicion.
         confirmed_by: The names of the members that confirmed the suspicion independently, in the
             order in which the confirmations arrived.
         since: When the suspicion began locally, in seconds on the caller's clock.
@@ -150,8 +151,9 @@ class BroadcastOutcome(Enum):
     """Why a broadcast of application data was removed from the gossip queue.
 
     `SENT` means that the broadcast was sent the maximum number of times (the retransmit limit).
-    `SUPERSEDED` means that a newer broadcast with the same key replaced it. `DROPPED` means that
-    the broadcast was cancelled, or was still queued when the local member left the cluster.
+    `SUPERSEDED` means that a newer broadcast with the same key and priority replaced it. `DROPPED`
+    means that the broadcast was cancelled, or was still queued when the local member left the
+    cluster.
     """
 
     SENT = "sent"
@@ -167,7 +169,7 @@ class SeedOutcome:
         seed: The seed's address, as it was passed to `Memberlist.join`.
         joined: Whether a full state exchange with the seed succeeded.
         reason: Empty if `joined`; otherwise the reason for the failure (`unreachable`, `timeout`,
-            `refused`, the peer's error message, ...).
+            `closed`, the peer's error message, ...).
     """
 
     seed: Address
@@ -212,7 +214,11 @@ class MemberSuspected:
 
 @frozen
 class SuspicionConfirmed:
-    """Another member confirmed a suspicion, which shortens the time that is left to refute it."""
+    """A suspicion was confirmed, which shortens the time that is left to refute it.
+
+    The confirmation may come from any member other than the one that raised the suspicion,
+    including the local member.
+    """
 
     node: Node
     evidence: Evidence
@@ -239,8 +245,8 @@ class MemberFailed:
         node: The failed member's record, whose state is `DEAD`.
         declared_by: The name of the member that declared the failure. The value is the local
             member's name if the local suspicion timer expired.
-        evidence: The details of the suspicion that preceded the failure, or None if the local
-            member had no suspicion of the failed member.
+        evidence: The details of the suspicion that preceded the failure. The type allows None, but
+            `Memberlist` always suspects a member before it reports the member as failed.
     """
 
     node: Node
@@ -284,9 +290,11 @@ class NodeRefused:
 
 @frozen
 class NameConflict:
-    """A peer announced a known member's name with a different address.
+    """A known member's name was announced at another address, and a ping confirmed the conflict.
 
-    The local member table keeps the existing address.
+    For a peer's name, the conflict is confirmed if the peer still responds at its existing address.
+    For the local member's name, the conflict is confirmed if the other address responds. The local
+    member table keeps the existing address.
 
     Attributes:
         existing: The record in the local table.
@@ -305,8 +313,9 @@ class AccusationRefuted:
     local member.
 
     Attributes:
-        accuser: The name of the member that sent the claim, or the sender's address if the message
-            contained no name.
+        accuser: The name of the member that made the claim. For an alive message or a record in a
+            push/pull, which do not name their origin, the value is the sender's address as
+            `host:port`, or is empty if the sender is unknown.
         claim: The type of the refuted message: `suspect`, `dead` or `alive`. An alive message is
             refuted if it contains wrong data about the local member.
         incarnation: This member's new incarnation.
@@ -347,7 +356,7 @@ class ProbeFailed:
 
 @frozen
 class DatagramsBlocked:
-    """A member acknowledged a probe only over TCP: UDP is blocked in one or both directions.
+    """A member acknowledged a probe only over TCP, so UDP may be blocked in either direction.
 
     The event is emitted for every probe in which only the TCP ping succeeds. Without the TCP ping,
     the probed member would have been suspected.
@@ -358,16 +367,18 @@ class DatagramsBlocked:
 
 @frozen
 class AddressUnreachable:
-    """Peers consider the local member suspect or dead, and nothing reaches its advertised address.
+    """A peer considers this member suspect or dead, and nothing reaches its advertised address.
 
-    This event follows `AccusationRefuted` if no packet and no inbound stream has arrived since the
-    previous refutation. In that case, the suspect or dead claim can only have arrived on a stream
-    that this member opened. If the advertised address is wrong, call `Memberlist.update_address`. A
-    firewall or a missing port mapping causes the same event.
+    This event follows the `AccusationRefuted` for a suspect or dead claim if no packet and no
+    inbound stream has arrived since the previous refutation, or since the start if there was none.
+    In that case, the suspect or dead claim can only have arrived on a stream that this member
+    opened. If the advertised address is wrong, call `Memberlist.update_address`. A firewall or a
+    missing port mapping causes the same event.
 
     Attributes:
         address: This member's advertised address.
-        accuser: The name of the member that claimed that the local member is suspect or dead.
+        accuser: The same value as `AccusationRefuted.accuser`. Because the claim arrived in a
+            push/pull, this is the peer's address as `host:port`.
     """
 
     address: Address
@@ -444,9 +455,9 @@ class MessageFailed:
     Attributes:
         message: The ID that `Memberlist.message` returned.
         to: The name of the intended receiver.
-        reason: `unreachable`, `timeout`, `left` (the local member left the cluster), `refused` (the
-            peer responded with an error), or the `DecodeError.reason` if the peer's response could
-            not be decoded.
+        reason: `unreachable`, `timeout`, `left` (the local member left the cluster), the peer's
+            error message if the peer responded with an error, `unexpected-message` for any other
+            response, or the `DecodeError.reason` if the response could not be decoded.
     """
 
     message: int
@@ -476,7 +487,8 @@ class UserStateReceived:
     Attributes:
         source: The peer's address.
         state: The result of the peer's `user_state` function; never empty.
-        join: Whether the exchange was part of a join, regardless of which member was joining.
+        join: Whether the exchange was part of a join, regardless of which member was joining. An
+            exchange that `Memberlist.look_for` or partition healing started also counts as a join.
     """
 
     source: Address
@@ -507,8 +519,8 @@ class PingCompleted:
 class PingFailed:
     """A ping sent by `Memberlist.ping` was not acknowledged within `Config.probe_timeout`.
 
-    The event is also emitted for each ping that is still pending when the local member finishes
-    leaving the cluster.
+    The event is also emitted for each such ping that is still pending when the local member
+    finishes leaving the cluster.
     """
 
     ping: int
@@ -521,6 +533,8 @@ class PingFailed:
 @frozen
 class PacketRejected:
     """A packet, or a part of one, was dropped.
+
+    The event also reports invalid member records that were skipped in a push/pull.
 
     Attributes:
         source: The packet's source address.

@@ -2,7 +2,8 @@
 
 This module decides which records are shared. The module also stores a table's ordered list of
 member names as two-byte or four-byte indexes into a shared list. The module does not depend on
-probes or time. Sharing never changes a table's behaviour.
+probes or time. A table's behaviour never depends on the contents of the tables with which it shares
+records.
 """
 
 from __future__ import annotations

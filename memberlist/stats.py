@@ -17,11 +17,12 @@ class Stats:
         packets_received: Datagrams received. `bytes_received` counts their size.
         packets_sent: Datagrams sent. `bytes_sent` counts their size.
         streams_opened: Outbound streams. `streams_accepted` counts inbound streams.
-        probes: Probes started. `probes_failed` counts the probes that received no response at all.
-        probes_late: Probes whose timeout was handled late, for example after this process was
-            paused. These probes start no suspicion.
-        stream_pings_needed: Probes in which only the TCP ping succeeded, which indicates that UDP
-            to or from the probed member is blocked.
+        probes: Probes started. `probes_failed` counts the probes that received no ack, excluding
+            the probes in `probes_late`.
+        probes_late: Unacknowledged probes whose timeout was handled late, for example after this
+            process was paused. These probes start no suspicion.
+        stream_pings_needed: Probes in which only the TCP ping succeeded, which suggests that UDP to
+            or from the probed member is blocked.
         indirect_pings: Pings that this member sent on behalf of another member.
         nacks_missed: Nacks that this member expected in response to its indirect ping requests, and
             that did not arrive in time.
@@ -31,12 +32,12 @@ class Stats:
         refutations: The number of claims about this member that this member refuted.
         push_pulls: Push/pull exchanges in which this member merged the peer's state.
         broadcasts_sent: Broadcasts of application data that were sent the maximum number of times.
-            `broadcasts_superseded` counts broadcasts replaced by a newer one with the same key, and
-            `broadcasts_dropped` counts broadcasts that were cancelled or were still queued when
-            this member left.
+            `broadcasts_superseded` counts broadcasts replaced by a newer one with the same key and
+            priority, and `broadcasts_dropped` counts broadcasts that were cancelled or were still
+            queued when this member left.
         rejected: The number of rejections for each reason. The counts cover received packets, parts
-            of packets, streams and claims about members, as well as broadcasts and user state that
-            were too large to send.
+            of packets, streams and claims about members, as well as membership updates and
+            application state that were too large to send.
     """
 
     packets_received: int = 0

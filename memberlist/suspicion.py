@@ -51,7 +51,7 @@ def suspicion_timeout(
 
     Returns:
         The timeout in seconds from the start of the suspicion, within [minimum, maximum]. As in
-        memberlist, values between the two bounds are whole milliseconds.
+        HashiCorp's memberlist, values between the two bounds are whole milliseconds.
 
     Raises:
         ValueError: `minimum` exceeds `maximum`.
@@ -90,9 +90,10 @@ class Suspicion:
     Attributes:
         since: When the suspicion began, in seconds on the caller's clock.
         suspected_by: The member that raised the suspicion first.
-        confirmed_by: The members that confirmed the suspicion, in order; never more than
-            `expected`.
-        expected: The number of confirmations that reduces the timeout to `minimum` (K).
+        confirmed_by: The members that confirmed the suspicion, in order. No confirmation is added
+            once `expected` confirmations have arrived.
+        expected: The number of confirmations that reduces the timeout to `minimum` (K in the
+            Lifeguard paper). `condemn` sets this number to 0.
         minimum: The shortest timeout in seconds. `maximum` is the timeout without confirmations.
         probe: The failed local probe that started the suspicion, or None if a peer's message
             started the suspicion.
@@ -136,8 +137,9 @@ class Suspicion:
     def confirm(self, name: str) -> bool:
         """Record that the member `name` confirms the suspicion; return whether the timeout shrinks.
 
-        Only a confirmation that shortens the timeout is gossiped further. A repeated confirmation
-        from the same member has no effect, and neither do confirmations beyond `expected`.
+        Only a confirmation that shortens the timeout is gossiped further. A confirmation has no
+        effect if it comes from `suspected_by` or from a member that has already confirmed, or if
+        `expected` confirmations have already arrived.
         """
         if len(self.confirmed_by) >= self.expected:
             return False

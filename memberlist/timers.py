@@ -16,7 +16,11 @@ Timer: TypeAlias = list[Any]
 
 
 class Timers:
-    """A set of deadlines, each with an action. Cancelling costs O(1), and arming O(log n)."""
+    """A set of deadlines, each with an action.
+
+    Arming a timer costs O(log n). Cancelling marks the timer in O(1); removing the marked timer
+    from the heap later costs amortised O(log n).
+    """
 
     __slots__ = ("_cancelled", "_count", "_heap")
 

@@ -99,7 +99,7 @@ class Cluster(Network):
         config: The configuration of every member.
         trace: Each event as `(time, name, event)`; empty if the cluster was created with
             `trace=False`.
-        messages: The number of datagrams sent, including lost datagrams.
+        messages: The number of datagrams (or `SendMessage` messages) sent, including lost ones.
         bytes: The total payload size of all sent datagrams, in bytes.
         connections: The simulated TCP connections, with the counters `opened` and `bytes`.
         false_positives: The number of `MemberFailed` events about running members that are not in
@@ -111,7 +111,8 @@ class Cluster(Network):
         false_verdicts_at_healthy: The part of `false_verdicts` that was declared by members that
             are not in `disturbed`.
         detections: For each crashed member, how the crash was detected.
-        disturbed: Members that ever crashed, paused, left, or were slowed or cut off.
+        disturbed: Members that ever crashed, paused, left, moved, were slowed, or were at either
+            end of a cut link. A partition adds all running members.
     """
 
     def __init__(
@@ -141,7 +142,8 @@ class Cluster(Network):
                 lost.
             chunk: Maximum number of stream bytes that one `stream_received` call delivers.
             trace: Whether to record all events, and a checksum of all data that is sent.
-            check: Whether to check invariants at every step.
+            check: Whether to check invariants at every step, which is one input to one state
+                machine.
             check_every: The number of steps between calls of a state machine's `check_invariants`;
                 0 disables the calls.
             view: Given a state machine that `make` created, returns the `Memberlist` inside it.
@@ -208,8 +210,8 @@ class Cluster(Network):
     def events(self, kind: type, *, at: str | None = None, about: str | None = None) -> list[Any]:
         """Return the recorded events of the class `kind`.
 
-        `at` selects the member that emitted the event, and `about` selects the member that the
-        event describes.
+        `at` selects the member that emitted the event, and `about` selects the member whose record
+        is the event's `node` attribute. Events that have no such record never match `about`.
         """
         check_kind(kind)
         self.expect(*() if at is None else (at,))
@@ -224,7 +226,9 @@ class Cluster(Network):
     def disagreement(self, among: Iterable[str] | None = None) -> str:
         """Describe the first stale, missing or extra member record; return "" if there is none.
 
-        Each member's record of a peer is compared with the record that the peer has of itself.
+        Each member's record of a peer is compared with the record that the peer has of itself. A
+        member that is leaving or has left must not be listed by the others, and its own records are
+        not checked.
 
         Complexity: O(n^2).
 
@@ -313,7 +317,8 @@ class Cluster(Network):
                 peers, unless `called` is given.
             called: The name that the member announces to its peers. Two members that announce the
                 same name cause a name conflict.
-            address: The member's address. None assigns a new address.
+            address: The member's address. None assigns a new address, unless `name` already had
+                one. The argument is ignored if members are addressed by name.
             incarnation: The member's saved incarnation from before a restart, if there is one.
             known: The members to consider alive at startup.
         """
@@ -342,6 +347,8 @@ class Cluster(Network):
     def call(self, name: str, method: str, *args: Any, **options: Any) -> Any:
         """Call an input method of a member; return its result, or None if the member is paused.
 
+        A call to a paused member is buffered, and is made when the member resumes.
+
         Raises:
             ValueError: No member with that name is running.
             AttributeError: The member's state machine has no input method named `method`.
@@ -368,13 +375,14 @@ class Cluster(Network):
     ) -> None:
         """Restart a member, crashing it first if it is running.
 
-        The restarted member has no peers until it joins the cluster again.
+        The restarted member starts with no peers in its member list, and does not join the cluster
+        automatically.
 
         Args:
             name: The member.
             remembered: Whether the member is given the incarnation number that it had when it
                 crashed.
-            address: A new address. None keeps the previous address.
+            address: A new address. None selects the address with which the member was last started.
         """
         self.expect(name)
         if name in self.machines:

@@ -73,7 +73,7 @@ def _value(value: Any) -> str:  # noqa: PLR0911 - one line a type
 
 
 def _packet(data: bytes) -> str:
-    """Describe the messages in a packet, or only the packet's size if it is encrypted."""
+    """Describe the messages in a packet, or only the packet's size if it cannot be decoded."""
     try:
         return " + ".join(_messages(data))
     except DecodeError:

@@ -1,9 +1,10 @@
 """The safety invariants of a simulated cluster.
 
-A simulation checks these invariants incrementally as it runs, so a step costs the same with ten
-members as with ten thousand. Only the simulator uses this module. The checks do not depend on the
-simulated links, faults and scheduling in cluster.py, so the checks also apply to a recorded run of
-real processes.
+A simulation checks these invariants incrementally as it runs, so the checks of one input cost the
+same with ten members as with ten thousand. The exception is the O(n) call of a state machine's
+`check_invariants`, whose frequency the `every` argument sets. Only the simulator uses this module.
+The checks do not depend on the simulated links, faults and scheduling in cluster.py, so the checks
+also apply to a recorded run of real processes.
 """
 
 from __future__ import annotations
@@ -78,8 +79,8 @@ class Invariants:
         Args:
             datagram_size: Maximum number of bytes of a packet.
             view: Given a simulated state machine, returns the `Memberlist` inside it.
-            every: The number of steps between calls of a state machine's `check_invariants`; 0
-                disables the calls.
+            every: The number of inputs, counted over all state machines, between calls of a state
+                machine's `check_invariants`; 0 disables the calls.
         """
         self._datagram_size = datagram_size
         self._view = view

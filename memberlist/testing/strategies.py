@@ -1,9 +1,9 @@
 """Hypothesis strategies for faults: scenarios for property tests, and a stateful test to subclass.
 
 This module generates the steps of a scenario, and checks recovery after the last step. To check
-recovery, all faults are removed and all members join the first member; then the cluster must
-converge. This is the only module of the package that needs `hypothesis`, so no other module imports
-it.
+recovery, all faults are removed and all members that have not left join the first such member; then
+the cluster must converge. This is the only module of the package that needs `hypothesis`. No other
+module of the package imports this module, so `hypothesis` is an optional dependency.
 
 A property test for a state machine that wraps a `Memberlist`:
 
@@ -77,7 +77,7 @@ def _names(members: int) -> SearchStrategy[str]:
 
 
 def calls(method: str, *args: SearchStrategy[Any], members: int = MEMBERS) -> SearchStrategy[Step]:
-    """Return a strategy for steps that call the input `method` on an arbitrary member.
+    """Return a strategy for steps that call an input method of an arbitrary member.
 
     Args:
         method: The name of the state machine's input method.
@@ -88,7 +88,11 @@ def calls(method: str, *args: SearchStrategy[Any], members: int = MEMBERS) -> Se
 
 
 def faults(members: int = MEMBERS) -> SearchStrategy[Step]:
-    """Return a strategy for steps that crash, restart, pause, disconnect, heal or join members."""
+    """Return a strategy for steps that inject or remove faults, join members, or wait.
+
+    The steps are `Crash`, `Restart`, `Pause`, `Resume`, `Cut`, `Isolate`, `Heal`, `Join` and
+    `Wait`.
+    """
     names = _names(members)
     return _one_of(
         st.builds(Crash, names) | st.builds(Pause, names),
@@ -120,7 +124,8 @@ def scenarios(
         steps_max: Maximum number of steps.
     """
     steps = _one_of(_one_of(*uses), faults(members)) if uses else faults(members)
-    # One list would have five steps on average, which is too few for most failures.
+    # Concatenate several lists. A single `st.lists` would generate five steps on average, which is
+    # too few to trigger most failures.
     parts = [st.lists(steps, max_size=min(10, steps_max - at)) for at in range(0, steps_max, 10)]
     return st.tuples(*parts).map(lambda drawn: [step for part in drawn for step in part])
 
@@ -133,7 +138,7 @@ def play(
     Args:
         scenario: The steps.
         cluster: A new cluster, which this function starts, or a cluster that already has members.
-        members: The number of members to start.
+        members: The number of members to start if the cluster has none.
         heals: Whether to remove all faults after the last step and check that the cluster
             converges.
 
@@ -219,7 +224,7 @@ class ClusterMachine(RuleBasedStateMachine):
 
     @rule(fault=st.runner().flatmap(lambda machine: faults(machine.members)))
     def suffer(self, fault: Step) -> None:
-        """Perform one step from `faults`, which injects or removes a fault."""
+        """Perform one step from `faults`, such as a crash, a restart, a join or a wait."""
         self.take(fault)
 
     def teardown(self) -> None:

@@ -27,9 +27,10 @@ def check_claims(data: bytes) -> None:
         data: Bytes that begin with a msgpack value. Bytes after the value are ignored.
 
     Raises:
-        ValueError: The value is truncated, or is not valid msgpack.
+        ValueError: The value is truncated, or is not valid msgpack. `data` is checked only if it
+            contains a byte that can start a long array's header (0xDC or 0xDD).
 
-    Complexity: O(length). Most values contain neither array header byte, and need only a fast byte
+    Complexity: O(length). Most values contain neither 0xDC nor 0xDD, and need only a fast byte
     search. Other values take about 5 ns per byte.
 
     >>> check_claims(bytes.fromhex("dc 0002 01 02"))

@@ -112,7 +112,8 @@ class Network:
 
         Raises:
             ValueError: A name is unknown, or its node is not running although `running` is set. The
-                message suggests the closest known name, or calling `restart`.
+                message suggests the closest known name in the first case, and `restart` in the
+                second case.
         """
         for name in names:
             if name not in self._entered:
@@ -175,7 +176,10 @@ class Network:
         self._update_faulty()
 
     def partition(self, *groups: Iterable[str]) -> None:
-        """Cut all links between the groups; nodes that are in no group form one more group."""
+        """Cut all links between the groups; nodes that are in no group form one more group.
+
+        The new partition replaces any earlier partition.
+        """
         sides = {name: side for side, group in enumerate(groups, 1) for name in group}
         self.expect(*sides)
         self.disturb(*self.machines)
@@ -191,7 +195,7 @@ class Network:
         self._update_faulty()
 
     def slow(self, name: str, seconds: float) -> None:
-        """Add `seconds` of delay to all packets to and from `name`; 0 removes the delay."""
+        """Set the extra delay of all packets to and from `name`; 0 removes the delay."""
         self.expect(name)
         self._slow[name] = seconds
         self.disturb(name)
@@ -278,7 +282,7 @@ class Network:
         """Send a packet from the host `source` to the host `to`.
 
         When the packet arrives, the method named `method` of the recipient's state machine is
-        called with `args`. The packet may be lost or duplicated.
+        called with `args` and the current time. The packet may be lost or duplicated.
         """
         copies = 1
         if self._faulty:

@@ -1,19 +1,19 @@
 """Trace records of a simulated cluster, as plain dicts that can be written as JSON.
 
-All simulators and real nodes use this format, so each package with a simulator has an identical
-copy of this file. The package's `tracing.py` defines the protocol-specific fields of `message` and
-`state` records. Every record has `time` (seconds), `node` (a node's name, or "" for the whole
-cluster) and `kind`:
+Simulators and real nodes share this format. The packages `memberlist`, `serfevents` and `raft` each
+have an identical copy of this file. Each package's `tracing.py` defines the protocol-specific
+fields of `message` and `state` records. Every record has `time` (seconds), `node` (a node's name,
+or "" for the whole cluster) and `kind`:
 
 | kind | meaning | additional fields |
 |---|---|---|
 | `started` | the node's process starts | |
-| `ended` | the node's process crashes | `recorded`: true if tracing ended without a crash |
+| `ended` | the node crashes, or its recording ends | `recorded`: true if the recording ends |
 | `paused`, `resumed` | the node is paused, or is resumed | |
 | `cut` | the one-way link from the node to `to` is cut | `to` |
 | `parted` | a partition begins | `sides`: maps node names to group numbers |
 | `healed` | all links are restored | |
-| `message` | the node sends a message | `to`, `type`, `arrives` (time; None if lost), its fields |
+| `message` | the node sends a message | `to`, `type`, `arrives` (time; None if lost), and others |
 | `event` | the node's state machine emits an event | `type`, the event's fields |
 | `state` | the node's state changes | the fields that changed |
 | `broken` | an invariant is violated | `rule`, `why` |
@@ -35,7 +35,9 @@ _OWN = frozenset({"time", "node", "kind", "type"})
 
 
 class Tracer:
-    """Writes a trace record for everything that happens in a cluster after the tracer is created.
+    """Writes trace records for a cluster, from the time at which the tracer is created.
+
+    The module's docstring lists the kinds of records.
 
     Args:
         cluster: A simulated cluster. A new tracer replaces the cluster's previous tracer.
@@ -107,8 +109,9 @@ class Tracer:
 def plain(output: Any) -> Record:
     """Return the fields of an output or a message as JSON-serialisable values.
 
-    A field that holds a member's record is replaced by the key `member`, with the member's name as
-    its value. The fields of a nested `evidence` or `probe` object are merged into the result.
+    Fields that hold a member's record are replaced by the single key `member`, whose value is the
+    name in the first such record. The fields of a nested `evidence` or `probe` object are merged
+    into the result.
     """
     found: Record = {}
     names: Iterable[str] = getattr(output, "fields", ())
