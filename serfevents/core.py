@@ -1,7 +1,7 @@
 """State shared by all parts of a `SerfEvents`: clocks, randomness, timers, outputs, counters.
 
 This module owns the output queue, and counts the broadcasts of each kind that memberlist has not
-sent yet. The module does not interpret the broadcasts' payloads.
+finished gossiping. The module does not interpret the broadcasts' payloads.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ Source = str | Address | None
 
 _PLURAL = {Kind.INTENT: "intents", Kind.QUERY: "queries", Kind.EVENT: "user events"}
 
-#: A message is assumed to have reached all n members after this number of gossip rounds, multiplied
-#: by ceil(log10(n + 1)). Source: serf/config.go QueryTimeoutMult.
+#: A message is assumed to have reached all n members after SETTLE_ROUNDS x ceil(log10(n + 1))
+#: gossip rounds. Source: serf/config.go QueryTimeoutMult.
 SETTLE_ROUNDS = 16
 
 
@@ -39,10 +39,11 @@ class Core:
         outputs: The outputs that have not been polled yet, oldest first.
         timers: The deadlines of all parts of the state machine.
         stats: The state machine's counters.
-        clock: The Lamport clock of membership intents.
+        clock: The Lamport clock of intents (the messages that announce a join or a leave).
         event_clock: The Lamport clock of user events.
         query_clock: The Lamport clock of queries.
-        leaving: Whether `leave` was called. A leaving member does not refute leave intents.
+        leaving: Whether `leave` was called without a later `rejoin`. A leaving member does not
+            refute leave intents about itself.
         member_count: The number of known members, which scales queue limits and gossip timeouts.
         waiting: Maps each unfinished broadcast's number to the broadcast's kind.
         backlogs: One `Backlog` for the user events in flight, and one for the queries in flight.
@@ -97,7 +98,7 @@ class Core:
         self.finished_queries: dict[int, None] = {}
         self._depths = dict.fromkeys(Kind, 0)
         self._numbers = 0
-        # The first Lamport time is 1, so that 0 means never.
+        # The first Lamport time is 1, so that 0 can mean that no message has been seen.
         self.clock, self.event_clock, self.query_clock = (LamportClock(1) for _ in range(3))
         self.clock.witness(recovered.clock)
         self.event_clock.witness(recovered.event_clock)

@@ -1,8 +1,8 @@
 """The steps of a graceful leave.
 
-1. Gossip the leave intent, for at most `broadcast_timeout`.
+1. Gossip the leave intent (the message that announces the leave) for at most `broadcast_timeout`.
 2. Finish gossiping the events and queries that the local application has already submitted.
-3. Leave the membership layer.
+3. Leave the membership layer (memberlist).
 4. Wait `leave_propagate_delay` for the leave to propagate.
 
 Source: serf/serf.go Leave. Deviation: Serf omits step 2, and loses the events that are still queued
@@ -22,9 +22,10 @@ from serfevents.records import Leave
 from serfevents.roster import Roster
 from serfevents.timers import Timer
 
-#: The number of gossip rounds that a leaving member waits for each queued event or query. The
-#: number is multiplied by ceil(log10(n + 1)) for n members. The result is twice the number of
-#: rounds needed if the message fills a packet and is sent to one receiver per round.
+#: In step 2, a leaving member waits at most `broadcast_timeout`, plus DRAIN_ROUNDS x
+#: ceil(log10(n + 1)) gossip rounds for each queued event or query, where n is the number of
+#: members. A message that fills a packet and is sent to one receiver per round needs half as many
+#: rounds.
 DRAIN_ROUNDS: Final = 8
 
 

@@ -1,8 +1,8 @@
 """The exceptions of the `serfevents` package.
 
-If an input method raises an exception, the state machine is unchanged. Only the codec's functions
-raise `DecodeError` to their caller. The state machine converts that error to a `PayloadRejected`
-event.
+If an input method raises an exception, the state machine is unchanged. The package's decoding
+functions raise `DecodeError`, but the state machine's input methods do not: they emit a
+`PayloadRejected` event instead.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ class SerfEventsError(Exception):
 
 
 class DecodeError(SerfEventsError):
-    """Input from a peer violates the protocol or exceeds a configured limit.
+    """A peer's message or a line of a snapshot file is malformed or exceeds a limit.
 
     Attributes:
         reason: A stable identifier for counters and events, such as `malformed` or `too-large`.
@@ -46,8 +46,8 @@ class PayloadTooLarge(SerfEventsError):
 
     Attributes:
         what: The kind of payload: `user event`, `query`, `response` or `tags`.
-        size: The actual size in bytes; this is the size of the encoded message if `limit` applies
-            to the encoded message.
+        size: The size in bytes after encoding. If a user event's name and payload alone exceed
+            `limit`, the value is their combined size instead.
         limit: The maximum size in bytes.
     """
 
@@ -89,7 +89,7 @@ class UnknownQuery(SerfEventsError):
 
 
 class UnsupportedVersion(SerfEventsError):
-    """The configured protocol version does not support this message.
+    """The configured Serf protocol version does not support the requested kind of message.
 
     Attributes:
         what: The message that needs a later version, such as `a query`.

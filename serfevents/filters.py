@@ -24,9 +24,9 @@ from serfevents.wire.messages import NodeFilter, TagFilter
 #: The maximum encoded size of a cached filter, in bytes. Larger filters are compiled each time.
 MEMO_SIZE_MAX: Final = 4096
 
-#: The maximum total number of instructions in all compiled regular expressions of one query, which
-#: equals the limit for one expression. A query can hold a hundred filters, and every member has to
-#: run all of them.
+#: The maximum total number of instructions in all compiled regular expressions of one query. The
+#: total is limited because a query can hold a hundred filters, and every member may have to run all
+#: of them. The value equals the limit for one expression.
 INSTRUCTIONS_MAX: Final = SIZE_MAX
 
 #: A function that returns whether a query selects a member, given the member's name and tags. The

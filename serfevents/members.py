@@ -71,7 +71,7 @@ class Member:
 
 
 def is_valid_name(name: str) -> bool:
-    """Return whether a name has only letters, digits, dashes and dots, at most 128 of them.
+    """Return whether a name has at most 128 characters, all ASCII letters, digits, `-` or `.`.
 
     Serf requires such names if its option ValidateNodeNames is enabled. A caller can enforce the
     rule in memberlist's `accept` callback.

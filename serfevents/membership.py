@@ -10,10 +10,10 @@ Deviations from Serf:
 - if a join intent and a leave intent have the same Lamport time, the join wins regardless of
   arrival order, so that all members converge (`roster.Entry.evidence` records which kinds of intent
   have that time);
-- a leaving member that is pruned is removed later by a timer, whereas Serf sleeps with its lock
-  held;
-- this member broadcasts a new join intent if a peer's push/pull state has a status time for this
-  member that is later than the Lamport time of this member's latest intent.
+- if a member is pruned (`force_leave` with `prune`) while its status is leaving, a timer removes it
+  from the member table later, whereas Serf sleeps with its lock held;
+- this member broadcasts a new join intent if a peer's push/pull state lists this member with a
+  later Lamport time than this member's latest intent has.
 
 Source: serf/serf.go handleNodeJoin, handleNodeLeave, handleNodeJoinIntent, handleNodeLeaveIntent,
 handlePrune, reap, reconnect; serf/delegate.go MergeRemoteState.
@@ -88,7 +88,7 @@ class Membership:
             core.timers.arm(core.now + core.config.reconnect_interval, self._reconnect)
 
     def stop(self) -> None:
-        """Close the coalescing window, and emit the buffered membership changes immediately."""
+        """End the current coalescing period early, and emit the buffered membership changes."""
         self._window.shut()
         self.flush()
 
@@ -304,9 +304,9 @@ class Membership:
     def _forget(self, entry: Entry) -> None:
         """Remove a pruned member from the member table, but keep its newest intent's Lamport time.
 
-        Otherwise an older intent that is still in flight would be treated as a new intent about an
-        unknown member. Forwarding that intent would supersede the queued broadcast of the leave
-        intent that pruned the member.
+        Without that time, an older intent that is still in flight would be treated as a new intent
+        about an unknown member. Forwarding that intent would supersede the queued broadcast of the
+        leave intent that pruned the member.
         """
         self._erase([entry])
         self._store_early(entry.member.name, entry.status_ltime, JOIN)
@@ -361,8 +361,8 @@ class Membership:
     def merge(self, state: PushPull, source: Source) -> None:
         """Merge the member statuses in a peer's push/pull `state`, without gossiping them. O(n).
 
-        A Lamport time that exceeds the local clock by more than `ltime_jump_max` aborts the merge,
-        because the rest of `state` cannot be trusted either.
+        A Lamport time that exceeds the local clock by more than `ltime_jump_max` aborts the merge
+        of the statuses, because the remaining statuses cannot be trusted either.
         """
         core = self._core
         # The peer's clock is one higher than the Lamport time of its newest message.
@@ -407,7 +407,8 @@ class Membership:
         """Apply a peer's claim that the member `name` has left.
 
         The leave is applied with the Lamport time `ltime` + 1, because `ltime` may equal the time
-        of the known join intent, which would take precedence. Return False, and apply nothing, if
+        of the known join intent, which would take precedence. If the member is already marked as
+        left, only its Lamport time is raised to `ltime`. Return False, and apply nothing, if
         `ltime` is too far ahead of the local Lamport clock.
         """
         entry = self._roster.get(name)

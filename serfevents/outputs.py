@@ -88,7 +88,7 @@ class KeyChange(Enum):
 class ChangeKeyring:
     """Change the local gossip keyring, save any keyring file, and call `keyring_changed(number)`.
 
-    `keyring_changed` sends the success or error to the member that requested the change.
+    `keyring_changed` reports success or failure to the member that requested the change.
 
     Attributes:
         number: The argument for `keyring_changed`.
@@ -128,7 +128,8 @@ class Rejoin:
 class LeaveMembership:
     """Call memberlist's `leave`, and call `membership_left` when that leave is complete.
 
-    This effect is emitted after gossiping the leave intent has finished or timed out.
+    This effect is emitted once this member has gossiped its leave intent and its own queued events
+    and queries. It is emitted earlier if that gossip times out, or if no other member remains.
     """
 
 
@@ -169,7 +170,7 @@ class MembersChanged:
 
 @frozen
 class NameConflictSeen:
-    """Another member with the same name appeared at a different address.
+    """A known member's name was announced from a different address, so two members may share it.
 
     Attributes:
         name: The disputed name.
@@ -191,9 +192,9 @@ class NameConflictDecided:
     """The vote that resolves a conflict over this member's name has finished.
 
     Attributes:
-        kept: Whether this member keeps its name; True if no member responded. If False, the state
-            machine has stopped. In that case, stop memberlist too, without leaving, because the
-            name belongs to another member.
+        kept: Whether this member keeps its name; True if it has a majority of `votes`, or if
+            `votes` is 0. If False, the state machine has stopped. In that case, stop memberlist
+            too, without leaving, because the name belongs to another member.
         votes: The number of members that responded with an address.
         ours: The number of members that responded with this member's address.
     """
@@ -215,7 +216,8 @@ class UserEventReceived:
             their Lamport times.
         name: The event's name.
         payload: The payload that the sending application supplied.
-        coalesce: Whether a receiver may deliver only the newest event with this name.
+        coalesce: Whether a receiver that coalesces events may drop this event in favour of a newer
+            event with the same name.
     """
 
     ltime: int
@@ -289,7 +291,8 @@ class QueryFinished:
             left while the query was open.
         acks: The number of members that acknowledged the query.
         responses: The number of members that responded.
-        complete: Whether all expected members responded.
+        complete: Whether all expected members responded, and also acknowledged the query if it
+            requested acknowledgements. False if `expected` is 0.
     """
 
     query: int
@@ -351,7 +354,7 @@ class Stage(Enum):
 
 @frozen
 class Rotation:
-    """The progress of a gossip key rotation; pass it to `rotate_keys` on any member to resume.
+    """The progress of a gossip key rotation; pass it to `rotate_keys` on any member to retry.
 
     Attributes:
         key: The new key, as raw bytes.
@@ -369,7 +372,8 @@ class Rotation:
 class RotationAdvanced:
     """A stage of a gossip key rotation is complete on every member.
 
-    `rotation.stage` is the next stage, or `Stage.DONE` if the rotation has finished.
+    `rotation.stage` is the next stage, or `Stage.DONE` if the rotation has finished. During
+    `Stage.REMOVE`, this event is emitted after the removal of each old key.
     """
 
     rotation: Rotation
@@ -377,12 +381,14 @@ class RotationAdvanced:
 
 @frozen
 class RotationStopped:
-    """A stage of a gossip key rotation failed; call `rotate_keys(rotation)` to resume.
+    """A gossip key rotation stopped before it finished; call `rotate_keys(rotation)` to retry.
 
     Attributes:
-        rotation: The progress so far; pass it to `rotate_keys` to resume the rotation.
+        rotation: The progress so far. Passing it to `rotate_keys` runs the rotation again from the
+            first stage.
         reason: The reason why the rotation stopped.
-        result: The cluster's responses; None if no query was sent.
+        result: The cluster's responses to the stage's query; None if that query could not be sent,
+            or if this member is stopping.
     """
 
     rotation: Rotation
@@ -403,7 +409,8 @@ class PayloadRejected:
     """A received Serf message, or a part of one, was dropped.
 
     Attributes:
-        source: The `source` argument of the input that delivered the payload.
+        source: The sender, normally the `source` argument of the input that delivered the payload;
+            None if unknown.
         reason: A stable identifier of the cause, under which `SerfEvents.stats.rejected` counts the
             rejection.
         detail: A human-readable explanation.

@@ -2,8 +2,9 @@
 
 This module tracks the queries that await responses, and computes the default query timeout. Queries
 are keyed by Lamport time and ID, because two queries may have the same Lamport time. A query
-finishes as soon as all expected members have responded, failed or left. Incoming queries are
-handled in answers.py.
+finishes at its timeout, or earlier once all remaining expected members have responded. A member
+that fails or leaves is no longer expected. If no expected member remains, the query stays open
+until its timeout. Incoming queries are handled in answers.py.
 
 Source: serf/query.go, serf/serf.go Query, handleQueryResponse.
 """
@@ -66,7 +67,7 @@ def default_query_timeout(members: int, gossip_interval: float, mult: int) -> fl
     Gossip reaches n members in a number of rounds that grows with the logarithm of n.
 
     Args:
-        members: The number of alive members, including this member; >= 0.
+        members: The number of alive or leaving members, including this member; >= 0.
         gossip_interval: Seconds between two gossip rounds.
         mult: The factor by which the timeout is multiplied, normally `Config.query_timeout_mult`.
 
@@ -421,7 +422,7 @@ def check_filter_arguments(nodes: Iterable[str] | None, tags: Mapping[str, str])
     """Return the names in a node filter, or an empty tuple if there is no node filter.
 
     Warns:
-        FutureWarning: `nodes` or a tag expression is empty, and so selects every member.
+        FutureWarning: `nodes` or a tag expression is empty, so that filter excludes no member.
 
     Raises:
         TypeError: `tags` or `nodes` contain anything but strings, or `nodes` is a single string.

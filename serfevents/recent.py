@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 #: The maximum size of a stored payload, in bytes. Larger payloads need not be stored, because a
-#: gossiped payload always fits in one packet.
+#: gossiped payload always fits in one packet, which is normally smaller than this limit.
 PAYLOAD_SIZE_MAX: Final = 2048
 
 

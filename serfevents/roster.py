@@ -35,7 +35,7 @@ JOIN_AND_LEAVE: Final = JOIN | LEAVE
 def make_member(
     name: str, address: Address, meta: bytes, status: Status, versions: bytes
 ) -> Member:
-    """Return a cached `Member` record, so that members in one process share equal records."""
+    """Return a cached `Member`, so that state machines in one process can share the object."""
     return Member(name, address, decode_tags(meta), status, versions)
 
 
@@ -48,8 +48,8 @@ class Entry:
         meta: The member's encoded tags.
         status_ltime: The Lamport time of the newest join or leave intent about the member.
         evidence: Bit flags for the intents known at `status_ltime`: `JOIN`, `LEAVE` or both.
-            `HEARSAY` (0) means that no intent was received, and `status_ltime` came from a peer's
-            push/pull state.
+            `HEARSAY` (0) means that no intent with that time is known: `status_ltime` is still 0,
+            or came from a peer's push/pull state.
         gone_at: When the member failed or left, in seconds on the caller's clock.
         index: The entry's position in the list from which `Roster.sample` picks members.
         prune_timer: The timer that will remove the member from the member table after a forced

@@ -4,8 +4,8 @@ The stages are: install the new key, make it the primary key, and remove the old
 stage, the rotation lists all members' keys to verify that the stage took effect. The new key is
 used only once every member has it, and an old key is removed only once no member encrypts with it.
 A failed member that recovers later would lack the new key, so the rotation stops if any member is
-listed as failed. A stopped rotation reports its progress, and any member can run the rotation
-again.
+listed as failed when the first or the second stage is verified. A stopped rotation reports its
+progress, and any member can run the rotation again.
 
 Source: the procedure of Serf's and Consul's manuals (install, use, remove), plus the verification
 steps that those manuals leave to the operator.
@@ -112,7 +112,7 @@ class KeyRotation:
             self._stop(rotation, str(error), None)
 
     def _absentees(self, rotation: Rotation, result: KeysAnswered) -> str:
-        """Return why the rotation must stop for members that did not respond, or "" to continue.
+        """Return a reason to stop if a member has failed or has just joined; otherwise "".
 
         A failed or newly joined member may lack the new key, so the next stage could leave that
         member unable to communicate with the cluster.

@@ -1,7 +1,7 @@
 """The `SerfEvents` state machine: a sans-I/O implementation of Serf's protocol for one member.
 
 This module contains the state machine's input methods, validates their arguments, and creates the
-components that implement the protocol. The protocol rules are in user_events.py, queries.py
+components that implement the protocol. The main protocol rules are in user_events.py, queries.py
 (outgoing queries), answers.py (incoming queries), membership.py (statuses and intents), keys.py
 (encryption keys) and conflict.py (name conflicts). The state machine does not depend on memberlist:
 the caller turns memberlist's events into inputs, and the outputs into memberlist calls.
@@ -257,7 +257,7 @@ class SerfEvents:
     def statistics(self) -> dict[str, str]:
         """Return the member counts, Lamport clocks, queue lengths and encryption status.
 
-        The names are the same as in the output of `serf info`.
+        The dictionary's keys are the same as in the output of `serf info`.
         """
         core, roster = self._core, self._roster
         values = {
@@ -299,9 +299,10 @@ class SerfEvents:
         """The `Broadcast.number` of each broadcast that the caller should stop gossiping.
 
         Call `broadcast_finished` for each cancelled broadcast. A broadcast is obsolete if it is too
-        old for any member to accept. While this member has no peers, the broadcasts of finished
-        queries are obsolete too. If this member has no peers and no join is in progress, all event
-        broadcasts except the newest `EVENTS_KEPT_ALONE` are also obsolete.
+        old for any member to accept. While this member has no alive or leaving peers, the
+        broadcasts of its finished queries and of other members' queries are obsolete too. If this
+        member has no peers and no join is in progress, all event broadcasts except the newest
+        `EVENTS_KEPT_ALONE` are also obsolete.
         """
         core = self._core
         events, queries = core.backlogs.values()  # hot path: hashing an enum is slow
@@ -322,7 +323,8 @@ class SerfEvents:
     def is_over(self) -> bool:
         """Whether this member has left or was shut down.
 
-        If so, network input is ignored, and methods such as `fire` raise `NotRunning`.
+        While this property is true, network input is ignored, and methods such as `fire` raise
+        `NotRunning`.
         """
         return self._over
 
@@ -455,8 +457,8 @@ class SerfEvents:
         broadcast, or is dropped.
         """
         is_running = self._enter(now)
-        # Count this even after the state machine has stopped, because the queue depth matters after
-        # `rejoin`.
+        # Record the finished broadcast even after the state machine has stopped, because the queue
+        # depth matters after `rejoin`.
         if self._core.broadcast_finished(number) and is_running:
             self._departure.broadcast_finished(number)
 
@@ -466,7 +468,8 @@ class SerfEvents:
         Args:
             now: The current time.
             ignore_old: Whether to ignore the user events in the push/pull states that are merged
-                between this call and `join_ended`. Those events were fired before the join.
+                with `join=True` between this call and `join_ended`. Those events were fired before
+                the join.
         """
         if self._enter(now):
             self._ignore_old = ignore_old
@@ -549,14 +552,16 @@ class SerfEvents:
             nodes: Names of the members to query; None for all members. An empty collection also
                 selects all members, as in Serf, and causes a `FutureWarning`.
             tags: Regular expressions (RE2 syntax, unanchored) by tag name. A member is selected
-                only if each of these tags matches its expression.
+                only if each of these tags matches its expression. A missing tag is matched as an
+                empty string.
             ack: Whether members should acknowledge the query.
             relay_factor: The number of other members, 0 to 255, through which each responder sends
                 extra copies of its response, in case the direct response is lost.
             timeout: Seconds for which members can respond. None selects the `default_query_timeout`
                 property.
-            broadcast: Whether the query is gossiped. If false, it is sent directly to at most
-                `config.direct_query_max` matching members, which do not forward it.
+            broadcast: Whether the query is gossiped. If false, the query is sent directly to the
+                matching members, which do not forward it. In that case, `ValueError` is raised if
+                more than `config.direct_query_max` members match.
         """
         self._require_running()
         check_text(name, "name")
@@ -595,8 +600,8 @@ class SerfEvents:
             now: The current time.
 
         Raises:
-            UnknownQuery: The query has expired, already has a response, or was received by another
-                member.
+            UnknownQuery: The query is unknown, has expired, already has a response, or was received
+                by another member.
             PayloadTooLarge: The response exceeds `config.query_response_size_limit`.
         """
         self._require_running()
@@ -605,7 +610,7 @@ class SerfEvents:
         self._at(now, lambda: self._answers.respond(number, payload))
 
     def set_tags(self, tags: Mapping[str, str], now: float) -> None:
-        """Replace this member's tags. Outputs: `UpdateMeta`, `MembersChanged`."""
+        """Replace this member's tags. Outputs: `MembersChanged` (if changed), `UpdateMeta`."""
         self._require_staying()
         meta = encode_tags(tags, self.config.protocol_version)
         self._advance(now)
@@ -700,8 +705,8 @@ class SerfEvents:
     def rotate_keys(self, rotation: bytes | Rotation, now: float) -> None:
         """Replace all gossip encryption keys with one key, verifying each stage on every member.
 
-        Outputs: `RotationAdvanced` for each stage, `RotationStopped` if a stage failed or a member
-        is listed as failed.
+        Outputs: `RotationAdvanced` after each stage. `RotationStopped` ends the rotation early, for
+        example if a stage fails, or if a member is listed as failed when the new key is verified.
 
         Args:
             rotation: The new key, or a stopped rotation. Members may have joined since that

@@ -20,20 +20,25 @@ class Stats:
         duplicates: The number of received messages that this member had already processed.
             Duplicates are normal, because gossip delivers each message many times.
         events: User events delivered. `event_names` counts them by name.
-        queries: Queries received for the first time. `query_names` counts them by name.
+        queries: Queries received for the first time, and this member's own queries. `query_names`
+            counts them by name.
         query_acks: Acknowledgements of this member's queries; `query_duplicate_acks` counts
             repeated acknowledgements from the same member.
         query_responses: Responses to this member's queries; `query_duplicate_responses` counts
             repeated responses from the same member.
-        query_late: Responses that arrived after this member's query had finished.
+        query_late: Responses and acknowledgements that arrived after this member's query had
+            finished.
         relayed: Other members' responses that this member relayed.
         member_join: Members that joined. `member_update`, `member_left`, `member_failed` and
             `member_reap` count the members that were updated, left, failed, or were removed from
             the member list, respectively.
         member_flap: Members that rejoined within `Config.flap_timeout` after failing.
-        refutations: Leave intents about this member that this member refuted.
+        refutations: The number of times that this member broadcast a join intent to refute a leave
+            intent about itself, or a status that a peer's push/pull state lists for it.
         rejected: Maps each rejection reason to the number of received messages, or parts of
-            messages, that were rejected for that reason.
+            messages, that were rejected for that reason. It also counts messages that could not be
+            forwarded (`queue-full`), and responses to internal queries that could not be sent
+            (`answer-too-late`, `answer-too-large`).
     """
 
     messages_received: int = 0

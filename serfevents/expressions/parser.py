@@ -64,7 +64,7 @@ _NEWLINE: Final = (10, 10)
 
 
 class _Flags(IntFlag):
-    """The flags that `(?imsU)` enables. The ungreedy flag does not affect whether text matches."""
+    """The flags that `(?imsU)` enables. `U` (ungreedy) does not affect whether a string matches."""
 
     FOLD = 1
     MULTILINE = 2
@@ -110,7 +110,7 @@ class _Parser:
         # The position at which the last repeat ended. Another repeat at that position is rejected,
         # as in `a**`.
         self._repeat_end = -1
-        # Invariant: the size is at least the number of instructions in all pieces.
+        # Invariant: `_size` is at least the number of instructions compiled so far.
         self._size = 0
         # Cached position of the next `:]`, so that many `[:` still take linear time.
         self._posix_end = -1

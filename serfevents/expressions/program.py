@@ -20,15 +20,15 @@ from attrs import frozen
 from serfevents.errors import InvalidExpression
 from serfevents.expressions.character_sets import CharacterSet
 
-# The limits of RE2 and Go: the number of copies of a piece that nested counted repeats may produce,
-# and the nesting depth.
+# Two limits of RE2 and Go: the number of copies of a subexpression that nested counted repeats such
+# as `(a{2}){3}` may produce, and the nesting depth.
 COPIES_MAX: Final = 1000
 HEIGHT_MAX: Final = 1000
 
 # The maximum number of instructions in one program. Each instruction costs one search step. Any
 # counted repeat of one character that RE2 allows fits in this limit. Deviation: RE2 allows a third
-# of a million instructions and Go about three million, which a hostile expression of a hundred
-# bytes can reach.
+# of a million instructions and Go about three million. A hostile expression of a hundred bytes can
+# reach those larger limits.
 SIZE_MAX: Final = 4096
 
 
@@ -45,7 +45,7 @@ class Assertion(IntFlag):
 
 @frozen
 class Split:
-    """An instruction that branches to both the next instruction and the relative `offset`."""
+    """An instruction that both continues with the next instruction and jumps by `offset`."""
 
     offset: int
 

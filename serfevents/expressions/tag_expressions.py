@@ -6,11 +6,12 @@ and never backtracks. The search iterates over the instructions of the compiled 
 program), instead of over the characters of the text. Each instruction has a bit mask of the text
 positions at which a partial match has reached that instruction.
 
-Cost: one step runs one instruction for all positions together, so most searches take at most as
-many steps as the program has instructions. An instruction runs more than once only inside an
-unbounded repeat such as `*`, when the repeat reaches new positions. A search that would take more
-than `STEPS_MAX` steps is rejected, and so is an expression whose program would exceed `SIZE_MAX`
-instructions. RE2 and Go accept such searches and expressions.
+Cost: one step runs one instruction for all positions together, and most searches run each
+instruction at most once. Each character set also costs one step per distinct character of the text.
+An instruction runs more than once only inside an unbounded repeat such as `*`, when the repeat
+reaches new positions. A search that would take more than `STEPS_MAX` steps is rejected, and so is
+an expression whose program would exceed `SIZE_MAX` instructions. RE2 and Go accept such searches
+and expressions.
 
 An RE2 binding is not used, for three reasons: RE2 is a compiled library, it differs from Go in the
 cases listed in parser.py, and it lets a single expression from a peer use megabytes of memory. The
@@ -37,8 +38,8 @@ from serfevents.expressions.character_sets import CharacterSet
 from serfevents.expressions.parser import parse_expression
 from serfevents.expressions.program import Assertion, Instruction, Jump, Split
 
-# The maximum number of steps in one search, which takes about 10 ms. A typical expression takes at
-# most a few thousand steps on the longest tag.
+# The maximum number of steps in one search. This many steps take about 10 ms. A typical expression
+# takes at most a few thousand steps on the longest tag.
 STEPS_MAX: Final = 16_384
 
 # Number of results that an expression caches; a cluster has few distinct tag values.
@@ -51,7 +52,8 @@ _WORD: Final = re.compile("[0-9A-Za-z_]")
 class _Text:
     """The string being searched, with an index of the positions where instructions match.
 
-    A position is before a character or at the end. Bit `n` of an integer represents position `n`.
+    Position `n` is just before the character at index `n`, and the last position is the end of the
+    string. A set of positions is stored as a bit mask, in which bit `n` represents position `n`.
 
     Attributes:
         everywhere: The bit mask that contains all positions.
@@ -140,7 +142,8 @@ class TagExpression:
                 `too-costly`).
 
         Complexity: O(`size`) steps, or O(`size` * len(`text`)) steps if the expression has an
-        unbounded repeat such as `*`.
+        unbounded repeat such as `*`. Each character set adds one step per distinct character of
+        `text`.
 
         >>> compile_expression("^web-[0-9]+$").search("web-12")
         True

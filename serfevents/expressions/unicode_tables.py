@@ -1,9 +1,9 @@
-"""The category, script and case variants of each code point in Unicode 15, for expressions.
+"""Unicode 15 tables for regular expressions: each code point's category, script, case variants.
 
 Python's `unicodedata` has no scripts, and its version depends on the Python version. All members of
-a cluster must agree on what a filter matches, so this module has its own packed tables. The tables
-contain runs of adjacent code points of one class, and the groups of code points that case folding
-treats as equal. The tables are unpacked on first use.
+a cluster must agree on what a filter matches, so this module has its own packed tables. Two tables
+list the ranges of code points that have the same category or the same script. A third table lists
+the groups of code points that case folding treats as equal. The tables are unpacked on first use.
 
 Sources: the Unicode Character Database 15.0 (General_Category, Script, simple case folding), as
 provided by RE2 and Go's `unicode` package. tests/serfevents/make_unicode_tables.py generated the

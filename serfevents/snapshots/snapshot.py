@@ -10,8 +10,8 @@ A driver must follow these steps, which differ from Serf's only in how the file 
    interrupted compaction left behind. Call `starting_steps` and perform the returned steps. Create
    the `Snapshot` and the state machine from the `Restored` object that `starting_steps` returns.
 2. For each `Remember(record)` that the state machine emits, append `Snapshot.append(record)` to the
-   file. Buffer lines for `FLUSH_INTERVAL` seconds before they are written. After a `Leave`, and at
-   shutdown, write immediately and sync the file.
+   file. Buffer lines for at most `FLUSH_INTERVAL` seconds before they are written. After a `Leave`,
+   and at shutdown, write immediately and sync the file.
 3. When `Snapshot.is_large` is true, write the buffered lines. Then perform the `replacing_steps`
    for `Snapshot.compacted()` in order, without appending a line in between. When all steps are
    done, call `Snapshot.replaced()` and append to the new file from then on.
@@ -60,7 +60,8 @@ class Snapshot:
     Args:
         restored: The file's content. The caller must already have truncated the file to
             `restored.end`.
-        size_min: The size in bytes below which the file is never compacted; must not be negative.
+        size_min: The size in bytes up to which the file is not compacted, unless an append has
+            failed; must not be negative.
         rejoin_after_leave: Whether the file keeps its list of alive members after this member
             leaves gracefully, so that this member rejoins them after a restart.
 
@@ -108,9 +109,9 @@ class Snapshot:
     def size_max(self) -> int:
         """The file size in bytes above which the file should be compacted.
 
-        Source: serf/snapshot.go snapshotMaxSize. Unlike in Serf, the limit is at least twice the
-        file's size after the last compaction. Otherwise, if member names were hundreds of bytes
-        long, every appended line would trigger a compaction.
+        Source: serf/snapshot.go snapshotMaxSize. Unlike in Serf, this size is at least twice the
+        size that the file had after the last compaction. Otherwise, if member names were hundreds
+        of bytes long, every appended line would trigger a compaction.
         """
         estimate = len(self._alive) * BYTES_PER_MEMBER
         return max(self._size_min, GROWTH * estimate, GROWTH * self._compacted_size)
@@ -158,7 +159,7 @@ class Snapshot:
         return line
 
     def resume(self) -> None:
-        """Make `append` accept all records again after a `Leave`, to rejoin without a restart."""
+        """Make `append` write records again after a `Leave`; call this before `rejoin`."""
         self._is_leaving = False
 
     def compacted(self) -> bytes:

@@ -11,8 +11,8 @@ synced. At every moment, the path refers to the old file or to the complete new 
 Deviation from Serf: to support Windows, Serf deletes the snapshot file before it renames the
 replacement. Shoal does not delete the file first, because `os.replace` is a single step on Windows
 too. A crash between Serf's two steps leaves only the replacement, and Serf's next start creates an
-empty snapshot file next to it. `starting_steps` chooses the replacement whether the snapshot file
-is missing or empty.
+empty snapshot file next to it. `starting_steps` therefore chooses the replacement both when the
+snapshot file is missing and when it is empty.
 
 Source: serf/snapshot.go compact.
 """

@@ -5,13 +5,15 @@ and push/pull state exchanges, and the test decides when a member is reported as
 seed produces the same run. To test with the real membership layer, wrap a `SerfEvents` and a
 `Memberlist` in one state machine, and run that state machine in `memberlist.testing`.
 
+The main methods of `Cluster`:
+
     start(3) / add("n4") / join("n4", "n1", replay=True)      start and join members
-    fire("n1", "deploy", b"v1") / ask("n2", "load", b"")      checked events and queries
+    fire("n1", "deploy", b"v1") / ask("n2", "load", b"")      send a user event or a query
     call(name, "leave") ...                                   call any input method by name
     notify(Report.FAILED, "n3", ["n1", "n2"])                 inject a membership report
     exchange("n1", "n2")                                      run one push/pull
     drop("n3", MessageType.JOIN, MessageType.PUSH_PULL)       drop a member's incoming messages
-    crash(name, torn=10) / restart(name)                      restart from the snapshot
+    crash(name, torn=10) / restart(name)                      crash; restart from the snapshot
     cut / partition / heal / slow / pause / resume / conditions(loss=, duplication=, ...)
     run(seconds) / run_until(condition, within)
     machine(name) / beliefs(name) / events(kind) / converged() / check_delivery() / digest()

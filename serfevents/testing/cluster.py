@@ -50,13 +50,14 @@ class Report(Enum):
 class Cluster(Network):
     """A cluster of `SerfEvents` members (`n1`, `n2`, ...) that runs in virtual time.
 
-    A simulated membership layer replaces memberlist. In each `gossip_interval`, every member sends
-    a packet to `gossip_nodes` random members. Each payload is sent `retransmit_mult * ceil(log10(n
-    + 1))` times, where n is the number of members that the sender considers alive. The layer also
-    delivers direct messages, and runs a push/pull between each member and a random peer in each
-    `push_pull_interval`. Links may lose, duplicate and delay packets, but those faults do not
-    affect push/pulls, which fail only if a link is cut or a member is paused or stopped. The layer
-    reports joins, leaves and tag changes automatically. Use `notify` to report a failure.
+    A simulated membership layer replaces memberlist. In each `gossip_interval`, every member that
+    has queued broadcasts sends a packet to up to `gossip_nodes` random members. Each payload is
+    sent `retransmit_mult * ceil(log10(n + 1))` times, where n is the number of members that the
+    sender considers alive. The layer also delivers direct messages, and runs a push/pull between
+    each member and a random peer in each `push_pull_interval`. Links may lose, duplicate and delay
+    packets, but those faults do not affect push/pulls, which fail only if a link is cut, the
+    network is partitioned, or a member is paused or stopped. The layer reports joins, leaves and
+    tag changes automatically. Use `notify` to report a failure.
 
     Attributes:
         config: The configuration of every member.
@@ -138,8 +139,8 @@ class Cluster(Network):
         self._addresses: dict[str, Address] = {}
         self._names: dict[Address, str] = {}
         self._deaf: dict[str, frozenset[int]] = {}
-        # For each member, the virtual time and the Lamport time from which the member must receive
-        # every event.
+        # For each member, a virtual time and a Lamport time. The member must receive every event
+        # that was fired at or after both times.
         self._owed: dict[str, tuple[float, int]] = {}
         # The newest report that each observer received about each member. Older reports are
         # ignored.
@@ -159,7 +160,7 @@ class Cluster(Network):
         return self._addresses[name]
 
     def events(self, kind: type, *, at: str | None = None) -> list[Any]:
-        """Return the events of class `kind` that member `at` emitted; None means any member."""
+        """Return the events of class `kind` from member `at`, or from all members by default."""
         check_kind(kind)
         self.expect(*() if at is None else (at,))
         return [
@@ -178,7 +179,9 @@ class Cluster(Network):
         left or failed.
 
         Args:
-            among: The members that should agree; None means all running members.
+            among: The members that should agree; None means all running members that have not left.
+                These members must list each other as alive, and must not list any other member as
+                alive or leaving.
         """
         group = self._running() if among is None else list(among)
         expected: dict[str, str] = dict.fromkeys(group, "alive")
@@ -193,11 +196,11 @@ class Cluster(Network):
         return ""
 
     def converged(self, among: Iterable[str] | None = None) -> bool:
-        """Return whether every member's view of every member's status is correct."""
+        """Return whether the members agree on every member's status, as `disagreement` defines."""
         return not self.disagreement(among)
 
     def check_convergence(self, among: Iterable[str] | None = None) -> None:
-        """Raise `InvariantBroken` if any member lists a wrong status for any member."""
+        """Raise `InvariantBroken` if `disagreement` finds an error in the members' views."""
         if difference := self.disagreement(among):
             raise InvariantBroken("convergence", f"at {self.now:.3f}: {difference}")
 
@@ -321,7 +324,7 @@ class Cluster(Network):
         """Make member `name` join the cluster through `seeds`, and notify the seeds' peers.
 
         Args:
-            name: The member that joins; nothing happens if it is paused.
+            name: The member that joins. A paused member reaches no seed.
             seeds: The members to contact.
             replay: Whether the member receives events from before the join.
 
