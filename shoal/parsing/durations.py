@@ -28,7 +28,8 @@ def parse_duration(text: str) -> int:
     """Parse a Go duration, and return it in nanoseconds.
 
     Raises:
-        ValueError: `text` is not a duration. The message is the same as Go's.
+        ValueError: `text` is not a duration. The message uses Go's wording, but some inputs for
+            which Go reports an unknown or missing unit are reported as an invalid duration.
 
     >>> parse_duration("1h30m"), parse_duration("-1.5s"), parse_duration("0")
     (5400000000000, -1500000000, 0)

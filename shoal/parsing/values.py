@@ -1,7 +1,8 @@
 """Parses the values of flags and configuration files.
 
 Values are often pasted from files and terminals, so surrounding whitespace is ignored where it has
-no meaning. Each error message shows the invalid value and the expected format.
+no meaning. Error messages show the invalid value, unless it is an encryption key, and describe what
+was expected.
 """
 
 from __future__ import annotations
@@ -108,7 +109,8 @@ def read_flag(value: object) -> bool:
 def read_count(value: object) -> int:
     """Read an integer.
 
-    A configuration file may also give the integer as 5.0, in quotes, or as `true` for 1.
+    A configuration file may also give the integer as a float (`5.0`), as a string (`"5"`), or as a
+    boolean, which counts as 1 or 0.
     """
     if isinstance(value, bool):
         return value

@@ -1,8 +1,8 @@
 """Runs a child command, and terminates its whole process group on cancellation.
 
-A command is often a script whose children do the work. All signals are therefore sent to the
-command's process group. When the command exits, the remaining processes of the group are
-terminated.
+A command is often a script whose children do the work. Signals are therefore sent to the command's
+whole process group, not just to the command. When the command exits, the remaining processes of the
+group are terminated.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ def end_group(group: int, reap: Callable[[], object] = lambda: None) -> None:
 
 @contextmanager
 def _signals_passed_on(group: int) -> Iterator[None]:
-    """Forward this process's signals to the command's process group."""
+    """Forward the signals in `_STOPPING` and `_PASSED` to the command's process group."""
     loop = asyncio.get_running_loop()
     added: list[int] = []
 

@@ -1,4 +1,4 @@
-"""Turns a command's failure or interruption into a one-line message and the usual exit code."""
+"""Converts a command's failure or interruption to an exit code, and prints errors on one line."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ INTERRUPTED, UNREAD = SIGNALLED + 2, SIGNALLED + 13
 
 
 def run_and_report(command: Callable[[], int], program: str) -> int:
-    """Run a command and return its exit code, including after an error or a signal.
+    """Run a command and return its exit code, converting expected exceptions to exit codes.
 
     The exit code is 130 after Ctrl-C and 141 after a write to a closed pipe (`| head`), and no
     message is printed. After a `ShoalError` or an `OSError`, the exit code is 1 and a one-line
-    message is printed.
+    message is printed. Other errors propagate.
 
     Args:
         command: Runs the command, and returns its exit code.
@@ -53,10 +53,10 @@ def run_and_report(command: Callable[[], int], program: str) -> int:
 
 
 def _open_missing() -> None:
-    """Open `/dev/null` for standard streams that the parent closed, as some supervisors do.
+    """Open `/dev/null` for each standard stream that the parent process has closed.
 
-    Python sets a closed standard stream to None. Without this function, the next socket to be
-    opened would reuse the stream's file descriptor.
+    Some supervisors close these streams, and Python then sets them to None. Without this function,
+    the next socket to be opened would reuse the stream's file descriptor.
     """
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:

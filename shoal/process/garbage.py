@@ -11,8 +11,8 @@ def collect_less_often() -> None:
     All existing objects, such as imported modules, are excluded from future collections. The
     collection threshold is raised to 10,000 new objects.
 
-    With the default of 700 objects, a server scans its requests in flight many times, although
-    reference counting frees nearly all of the request objects.
+    With the default threshold (700 objects before Python 3.13), a server scans its requests in
+    flight many times, although reference counting frees nearly all of the request objects.
     """
     gc.collect()
     gc.freeze()

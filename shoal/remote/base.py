@@ -61,10 +61,13 @@ class RemoteStore(Store):
         await asyncio.gather(*tasks, return_exceptions=True)
 
     async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        """Run a coroutine on the background thread."""
+        """Run a coroutine on the background thread.
+
+        After the client is closed, the coroutine runs on the caller's event loop instead.
+        """
         if (engine := self.engine) is not None:
             return await engine.run(work)
-        if self.stopped == CLOSED:  # a hold can still be released, and reports its loss
+        if self.stopped == CLOSED:  # a held lock can still be released, and reports its loss
             return await work
         work.close()
         raise NotRunning(self.stopped)

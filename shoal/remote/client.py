@@ -62,7 +62,7 @@ class Client(CoordinationAPI, PublicObject):
 
     @property
     def name(self) -> str:
-        """The client's name, which is used in logs and as the default value in an election."""
+        """The client's name, used in logs and as the client's default value when it campaigns."""
         return self._backend.name
 
     @property
@@ -78,10 +78,11 @@ class Client(CoordinationAPI, PublicObject):
         await self.stop()
 
     async def start(self) -> None:
-        """Connect without an `async with` block.
+        """Connect to the store; use this method instead of an `async with` block.
 
         Raises:
-            Unreachable: No server responded; the message has the cause for each address.
+            Unreachable: No server responded, or the cluster has no store server. The message gives
+                the cause for each address.
             Refused: The server rejected the user or the password.
             NotRunning: The client is closed.
             RuntimeError: The client is running already.
@@ -151,7 +152,8 @@ def connect(
 
     Args:
         url: `shoal://HOST:PORT,...` with the gossip addresses of any members of a Shoal cluster,
-            or `etcd://HOST:PORT,...` with the client addresses of etcd; `etcds://` for TLS.
+            or `etcd://HOST:PORT,...` with the client addresses of etcd. Use `etcds://` for etcd
+            with TLS.
         name: The client's name; by default the host name and the process ID.
         timeout: Seconds after which a request fails.
         key: For `shoal://`: the cluster's encryption key.

@@ -9,7 +9,7 @@ other members, clients and scripts work with both HashiCorp's agent and this age
 | pool.py | the rules for joining a Consul pool |
 | running.py, service.py | `SerfAgent` on the asyncio driver, with files and handlers |
 | commands.py | the RPC commands |
-| rpc.py, session.py, requests.py, records.py | the RPC: sockets, bytes, values |
+| rpc.py, session.py, requests.py, records.py | the RPC server and its message encoding |
 | handlers.py, event_filters.py | scripts that are run for events |
 | options.py, settings.py | the command line, and the configurations derived from it |
 | files.py, snapshots.py | the files that survive a restart |

@@ -2,8 +2,8 @@
 
 `SerfAgent` owns a `Memberlist`, a `SerfEvents` and a `vivaldi.Client`, and routes the outputs of
 each to the others (see `routing`). The agent emits the remaining outputs (effects and events) in
-order. Any driver for `Memberlist`, including `memberlist.testing.Cluster`, can therefore run a
-`SerfAgent`.
+order. Its network and timer methods are the same as `Memberlist`'s, so any driver for `Memberlist`,
+including `memberlist.testing.Cluster`, can run a `SerfAgent`.
 
 Importing this module loads neither asyncio nor sockets nor threads.
 
@@ -52,10 +52,11 @@ class SerfAgent(Routing):
             addresses peers by name. With a custom transport, deliver each `SendMessage` output, and
             pass incoming messages to `receive_message`.
         config: The `memberlist` configuration; by default the LAN preset with Serf's protocol
-            versions. Serf agents accept a custom configuration only with `app_versions=(2, 5, 5)`.
+            versions. In a custom configuration, set `app_versions=(2, 5, 5)`, because Serf agents
+            reject a member with incompatible versions.
         events: The `serfevents` configuration; by default Serf's settings, with the gossip interval
             taken from `config`.
-        rng: The only source of randomness in the protocol; `Random()` in production.
+        rng: The source of all randomness except encryption nonces; pass `Random()` in production.
         now: The current time, in seconds on a monotonic clock.
         tags: Names and values that describe this member.
         keyring: The encryption keys. The agent modifies the keyring when the cluster changes keys.

@@ -66,7 +66,7 @@ class Commands:
         service.listeners.append(self._notify_streams)
 
     async def execute(self, client: Client, asked: Asked) -> None:
-        """Execute one request and respond; a rejected request gets Serf's error message."""
+        """Execute one request and respond; errors use Serf's wording if Serf has the same error."""
         try:
             await self._execute(client, asked)
         except (SerfEventsError, MemberlistError, FileError, ValueError) as error:

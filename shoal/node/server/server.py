@@ -1,9 +1,9 @@
 """Runs a server's store on asyncio: its disk, its connections and its pending requests.
 
-`NodeMachine`, the sans-I/O state machine, makes every protocol decision, and this module only does
-the I/O. `_flush` fetches the state machine's outputs once per event-loop iteration, however many
-inputs have arrived. Disk writes, messages and responses are therefore batched. If at most one
-request is pending, the outputs are fetched immediately after the input instead.
+`NodeMachine`, the sans-I/O state machine, makes the protocol decisions, and this module does the
+I/O. `_flush` fetches the state machine's outputs once per event-loop iteration, however many inputs
+have arrived. Disk writes, messages and responses are therefore batched. If at most one read or
+write is pending, the outputs are fetched immediately after the input instead.
 """
 
 from __future__ import annotations
@@ -171,7 +171,8 @@ class StoreServer:
     def submit(self, kind: int, data: bytes, reply: Reply) -> int:
         """Start a request, and return a request number that can be passed to `forget`.
 
-        `reply` is called once with the response, after this method has returned.
+        `reply` is called once with the response, after this method has returned. If `forget` drops
+        the request first, `reply` may never be called.
         """
         now = self._loop.time()
         store = self._store
@@ -208,7 +209,7 @@ class StoreServer:
         return self._store.replica.query(data)
 
     def _status(self) -> ClusterStatus:
-        """Return this server's view of the cluster. The client sets `has_quorum` itself."""
+        """Return this server's view of the cluster, except `has_quorum`, which the client sets."""
         raft, servers = self._store.raft, self._machine.servers
 
         def name(server: str) -> str:
@@ -227,7 +228,7 @@ class StoreServer:
         """Return the error response for a server that is suspended by clone detection.
 
         The response is `Refused` if another server runs from a copy of this server's data
-        directory, and `Retry` while that check is still in progress.
+        directory, and `Retry` while this server is still checking for such a clone.
         """
         if name := self._machine.copy_of:
             return Refused(f"{name} runs on a copy of this server's directory")
@@ -273,8 +274,9 @@ class StoreServer:
     def take_in(self, receive: Callable[[bytes], None], data: bytes) -> None:
         """Call `receive(data)`, then send the responses and Raft messages that result.
 
-        If at most one request is pending, the responses and messages are sent immediately, because
-        there is nothing to batch. Otherwise a flush is scheduled.
+        If at most one read or write is pending and no flush is scheduled yet, the responses and
+        messages are sent immediately, because there is nothing to batch. Otherwise the next
+        scheduled flush sends them.
         """
         if self._is_scheduled:
             receive(data)

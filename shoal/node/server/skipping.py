@@ -1,10 +1,12 @@
 """Ensures that a recovered cluster never reuses a revision or an ID of the lost cluster.
 
-Revisions, fencing tokens, zxids and the IDs of sessions and leases all derive from the log index or
-the store's index. `shoal store recover` cannot determine whether a Shoal, etcd, Consul or ZooKeeper
-server owns a directory, so the command only writes a marker file. At the next start, the server
-applies its whole log, advances the store to a much higher index, and replaces the log with a
-snapshot at that index.
+The lost cluster is the cluster as it was before `shoal store recover`, including the servers whose
+data is gone. Revisions, fencing tokens, zxids and the IDs of sessions and leases all derive from
+the log index or the store's index. Advancing these indexes requires applying the log, which Shoal,
+etcd, Consul and ZooKeeper servers each do differently. `shoal store recover` cannot determine which
+kind of server owns a directory, so the command writes a marker file and leaves this work to the
+server. At the next start, the server applies its whole log, advances the store to a much higher
+index, and replaces the log with a snapshot at that index.
 """
 
 from __future__ import annotations
@@ -35,7 +37,8 @@ def is_skip_pending(log: LogDirectory) -> bool:
 def skip_lost_numbers(log: LogDirectory, server: str, replica: Replica) -> None:
     """Replace the log with a snapshot whose index is above all indexes of the lost cluster.
 
-    The caller must reopen the log afterwards.
+    The marker file is then deleted. If the recovery was interrupted before this server became the
+    only voter, the log is left unchanged. The caller must reopen the log afterwards.
 
     Args:
         log: The log. All of its entries must be committed.

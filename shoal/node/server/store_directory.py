@@ -2,9 +2,9 @@
 
 A server whose log has lost data must never vote under its old ID again, because the lost data may
 include acknowledged entries or a vote. If the other voters form a majority, the damaged directory
-is renamed and the server continues under a new ID with an empty log. The leader then adds the
-server as a learner until it has caught up, like any server with a new disk. If the other voters do
-not form a majority, the server does not start. No file is deleted in either case.
+is renamed and the server continues under a new ID with an empty log. Like any server with a new
+disk, the server then rejoins as a learner, and does not vote until it has caught up. If the other
+voters do not form a majority, the server does not start. No file is deleted in either case.
 
     store/             the log and the bootstrap state
     store.new/         a replacement that is being written
@@ -88,7 +88,7 @@ def check_bootstrap_state(state: BootstrapState | None, log_id: bytes, stored: S
 
 @contextmanager
 def replacing(path: Path, name: str, cluster: str) -> Iterator[tuple[LogDirectory, BootstrapFile]]:
-    """Yield a new directory that replaces `path` atomically when the block ends.
+    """Create a new directory, which replaces `path` if the block ends without an exception.
 
     The block receives the new directory's log and bootstrap file. The old directory is kept, and is
     renamed with the suffix `.damaged-N`. The caller must hold the old directory's lock.
@@ -107,7 +107,7 @@ def replacing(path: Path, name: str, cluster: str) -> Iterator[tuple[LogDirector
 
 
 def finish_replacement(path: Path) -> None:
-    """Rename the directory `<path>.new` to `path`, if only `<path>.new` exists.
+    """Rename the directory `<path>.new` to `path`, if `<path>.new` exists and `path` does not.
 
     This function also completes a replacement that a crash interrupted after the old directory had
     been renamed.

@@ -1,10 +1,10 @@
 """Decides which store connections are encrypted, and when plaintext is still accepted.
 
 With certificates, both sides of a connection authenticate each other. Servers of older Shoal
-versions support only plaintext. To support rolling upgrades, plaintext connections to and from
-older servers are allowed while gossip lists such a server as alive. That information can be
-trusted, because gossip is encrypted. Once all voters support TLS, plaintext between servers is
-disabled permanently; see `is_sealed`.
+versions support only plaintext. To support rolling upgrades, a node connects to an older server in
+plaintext, and accepts plaintext from known members while gossip lists an older server as alive. The
+gossiped information can be trusted, because gossip is encrypted. Once all voters support TLS,
+plaintext between servers is disabled permanently; see `is_sealed`.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ class TlsPolicy:
             which case anyone may connect.
         machine: The node's state machine, which tracks the members.
         mark: The name of a gossip tag that all members with TLS support have. If `mark` is not
-            empty, plaintext is accepted from live members without that tag, even if all servers
-            support TLS.
+            empty and gossip is encrypted, plaintext is accepted from live members without that tag,
+            even if all servers support TLS.
         others: A function that returns the members of other clusters that may connect to this node.
     """
 
@@ -102,7 +102,7 @@ class TlsPolicy:
         return None
 
     def admits_plain(self, greeting: Hello, host: str) -> bool:
-        """Return whether to accept a plaintext connection from `host` with this handshake.
+        """Return whether to accept a plaintext connection from `host`, given its handshake.
 
         If this node requires TLS, plaintext is accepted only from known members during a rolling
         upgrade from a version without TLS.

@@ -1,7 +1,8 @@
 """Watches and blocking queries that are waiting at a server.
 
-This module holds the pending requests and limits the size of each response. A client may send its
-next request to any server. `shoal.node.wire.watch_messages` defines the encoding.
+This module holds the pending requests and limits the size of each response. Each request contains
+its own starting position, so a client may send its next request to any server.
+`shoal.node.wire.watch_messages` defines the encoding.
 """
 
 from __future__ import annotations
@@ -46,7 +47,10 @@ Reply: TypeAlias = Callable[[Answer], None]
 
 
 def next_response(watches: Watches, number: int, place: Cursor) -> WatchResponse | None:
-    """Return a watch's next changes, as many as fit in a response; None if there are none.
+    """Return a watch's next changes, as many as fit in a response.
+
+    Return None if the watch must keep waiting. The response has no events if the watch timed out or
+    the requested changes were compacted.
 
     Args:
         watches: The replica's watches. If the requested changes were compacted, this function also

@@ -2,7 +2,7 @@
 
 Replicas read no clock, and use the timestamps in log entries instead. A new leader first proposes a
 `Rebase` entry, which aligns the store's clock with the leader's clock. The leader then proposes a
-`Tick` entry whenever a key or session is due to expire.
+`Tick` entry when a key or session is due to expire, but at most once every `TICK_INTERVAL` seconds.
 """
 
 from __future__ import annotations

@@ -83,7 +83,7 @@ class Replica(SessionState):
     """One server's replica of the key-value store and of the Raft client sessions.
 
     Attributes:
-        store: The key-value store. Only `apply` may modify it.
+        store: The key-value store. Callers may read the store, but must not modify it directly.
         sessions: The Raft client sessions, with the responses to their last requests.
         index: The index of the last applied entry.
 
@@ -124,8 +124,8 @@ class Replica(SessionState):
 
         Args:
             server: The server's ID.
-            replaces: Whether the same member is still a voter under the server ID of a disk that
-                the member has lost.
+            replaces: Whether the server's member has lost its previous disk, and is still a voter
+                under the server ID that it had with that disk.
         """
         return True
 
@@ -192,7 +192,7 @@ class Replica(SessionState):
 
         This method is called once, on the only server of a recovered cluster, before that server
         takes a snapshot. The store's change history and the clients' sessions are discarded,
-        because both may lack writes that the lost cluster had committed.
+        because the history and the sessions may lack writes that the lost cluster had committed.
         """
         self.store.skip_to(index)
         self.sessions = Sessions()

@@ -1,4 +1,4 @@
-"""The key-value store as a `raft.statemachine` application, with the same sans-I/O interface.
+"""The key-value store as a `raft.statemachine` application, with the sans-I/O interface of `Raft`.
 
 `ReplicatedStateMachine` emits tasks (apply entries, run a query, take or restore a snapshot) in
 order, matches results to requests and compacts the log. This module runs the state machine's tasks
@@ -77,10 +77,11 @@ class ReplicatedStore:
 
     Attributes:
         machine: The replicated state machine. The `context` value that this class attaches to a
-            write is the request number. For a query, the value is a list of request numbers with
-            their commands.
-        raft: The server's `Raft`. Use it only for queries, and pass inputs to this class's methods.
-        replica: The replicated state. Use it only for queries.
+            write is the request number. The `context` of a query is a list of (request number,
+            command) pairs.
+        raft: The server's `Raft`. Use it only to read state, and pass inputs to this class's
+            methods.
+        replica: The replicated state. Callers may read it, but must not modify it.
         watches: The watches of this server's replica. The watches have separate timers that
             `next_timeout` does not include, so a driver that offers watches must handle those
             timers.
@@ -202,7 +203,8 @@ class ReplicatedStore:
         Servers persist the commit index only together with the next entry, so this method proposes
         an additional entry. Without that entry, if all servers lost power, they would not know that
         the change was committed, and an election would still need a majority of the old
-        configuration. The disks of those old voters may no longer exist.
+        configuration. That majority may be unattainable, because the disks of the old voters may no
+        longer exist.
 
         Returns:
             Whether the additional entry was accepted.
@@ -230,12 +232,12 @@ class ReplicatedStore:
     # --- inputs from clients
 
     def execute(self, request: bytes, now: float) -> int:
-        """Propose a Raft client session's request, which is executed exactly once.
+        """Propose a Raft client session's request, which is executed only once even if resent.
 
         A server that is not the leader responds with `Retry`.
 
         Args:
-            request: The request, as `raft.sessions` encodes it. Malformed bytes also get a
+            request: The request, as `raft.sessions` encodes it. A malformed request gets an error
                 response.
             now: The current time.
 
@@ -261,8 +263,8 @@ class ReplicatedStore:
         group. A group shares one read index, and times out when its first read times out.
 
         Args:
-            command: A read-only command, as `kvstore.encode_command` encodes it. Malformed bytes
-                also get a response.
+            command: A read-only command, as `kvstore.encode_command` encodes it. A malformed
+                command gets an error response.
             now: The current time.
 
         Returns:

@@ -19,9 +19,9 @@ COMPACT_EVERY: Final = 10_000
 #: can continue to process writes.
 SNAPSHOT_SHARE: Final = 5
 
-#: Seconds after the start of a snapshot chunk's encoding at which a timer is due. The timer cannot
-#: fire until the encoding has finished, so the actual firing time measures the encoding time
-#: without reading a clock.
+#: The delay in seconds of the timer that is set when the encoding of a snapshot chunk starts. The
+#: timer cannot fire until the chunk is encoded, so the time at which it fires shows how long the
+#: encoding took, and this module need not read a clock.
 PIECE_TIME_MIN: Final = 0.001
 
 
@@ -52,8 +52,8 @@ class Snapshots:
         """Return whether the log has grown enough since the last snapshot to take a new snapshot.
 
         A snapshot is due if the replica reports `has_grown`. Otherwise, the log must have at least
-        `compact_every` new entries. In addition, either their number must reach the replica's
-        `snapshot_cost`, or their total size must reach the size of the last snapshot.
+        `compact_every` new entries. In addition, either the number of new entries must reach the
+        replica's `snapshot_cost`, or their total size must reach the size of the last snapshot.
         """
         if self._replica.index < self._retry_at:
             return False

@@ -70,7 +70,7 @@ class FramedConnection(asyncio.Protocol):
         return waiting + self._frames_size
 
     def want_to_write(self) -> None:
-        """Schedule `write_frames` for the end of this event-loop iteration."""
+        """Schedule `write_frames` for the start of the next event-loop iteration."""
         asyncio.get_running_loop().call_soon(self.write_frames)
 
     def write_frames(self) -> None:
@@ -156,6 +156,6 @@ class FramedConnection(asyncio.Protocol):
             self.transport.resume_reading()
 
     def close(self) -> None:
-        """Close the connection immediately."""
+        """Close the connection immediately, discarding any unsent data."""
         if self.transport is not None:
             self.transport.abort()

@@ -1,6 +1,6 @@
 """Length-prefixed framing of a byte stream, without I/O.
 
-frame      length (4 bytes, big-endian), body
+A frame consists of the length of its body (4 bytes, big-endian), followed by the body.
 """
 
 from __future__ import annotations
@@ -67,8 +67,9 @@ class FrameParser:
     def feed(self, data: bytes) -> Iterator[bytes]:
         """Add received bytes, and yield the body of each frame that they complete.
 
-        A change of `limit` during the iteration applies from the next frame. This is needed because
-        a large request may arrive in the same `data` as the handshake that raises the limit.
+        A change of `limit` during the iteration applies from the next frame. The change must take
+        effect so early because a large request may arrive in the same `data` as the handshake that
+        raises the limit.
 
         Raises:
             WireError: A frame is too long.

@@ -62,7 +62,8 @@ class Hello(NamedTuple):
 
     Attributes:
         role: "server" if the connection carries Raft messages; "client" if it carries requests.
-        id: The sender's server ID for the role "server", or its member name for the role "client".
+        id: The sender's server ID if `role` is "server", or the sender's name if `role` is
+            "client".
         cluster: The cluster ID if the sender is a server; "" if the sender is a client.
     """
 

@@ -1,7 +1,8 @@
 """The responses to client requests.
 
-These are plain classes rather than attrs classes, which are slower to create and to import. A busy
-server creates ten thousand responses per second, and import time dominates short commands.
+These are plain classes rather than attrs classes, which are slower to create and to import.
+Creation time matters because a busy server creates ten thousand responses per second. Import time
+matters because it dominates the run time of short commands.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ class Done(_Answer):
     """The response to a request that was executed; a write was applied exactly once.
 
     Attributes:
-        result: The result, as `kvstore.encode_result` encodes it; b"" if it has none.
+        result: The result, as `kvstore.encode_result` encodes it; b"" if there is no result.
     """
 
     __slots__ = __match_args__ = ("result",)
@@ -89,6 +90,8 @@ class Refused(_Answer):
 
 class Retry(_Answer):
     """This attempt failed. Resend the request unchanged, possibly to another server.
+
+    A write may nevertheless be applied. Its Raft client session prevents a second execution.
 
     Attributes:
         reason: Why the attempt failed.

@@ -1,9 +1,9 @@
 """The request that advances a running store to a higher revision, for example after an import.
 
 If the request is sent as a write, the store advances its revision. If the request is sent as a
-read, the response only shows whether the server supports the request. A client must make this check
-before the write, because an older server would ignore the write, and that server's revisions would
-then differ from those of the other servers.
+read, the response only shows whether the server supports the request. A client must send the read
+to every server before sending the write. An older server would ignore the write, and its revisions
+would then differ from the other servers' revisions.
 """
 
 from __future__ import annotations

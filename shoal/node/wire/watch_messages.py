@@ -45,7 +45,8 @@ class WatchResponse:
     """The response to a watch request.
 
     Attributes:
-        events: The changes, in order; () if there were none before the timeout.
+        events: The changes, in order; () if there were none before the timeout, or if `place` is
+            None.
         place: The cursor for the next request; None if the next changes have been compacted.
     """
 
@@ -57,7 +58,7 @@ def encode_wait(index: int, timeout: float | None, command: bytes) -> bytes:
     """Encode the payload of a `WAIT` request (a blocking query).
 
     Args:
-        index: The `index` of an earlier result. The call waits for a change after that index.
+        index: The `index` of an earlier result. The server waits for a change after that index.
         timeout: Seconds after which the server responds even if nothing has changed. If `timeout`
             is None, the request waits for a lock: the server responds when the lock is free and
             this client is first in the lock's queue.
@@ -98,7 +99,7 @@ def decode_watch(data: bytes) -> tuple[str, str | None, Cursor, float]:
     """Decode the output of `encode_watch`.
 
     Raises:
-        WireError: `data` is not a watch.
+        WireError: `data` is not a valid watch request.
     """
     try:
         fields = msgpack.unpackb(data, use_list=False, max_array_len=8, max_map_len=0)

@@ -3,8 +3,9 @@
 | module | contents |
 |---|---|
 | store.py | `EtcdStore`: reads, writes and leases |
-| requests.py, results.py | conversion of `kvstore` commands to etcd requests, and of responses |
+| requests.py, results.py | `kvstore` commands to etcd requests, and etcd responses to results |
 | watches.py | all watches of a client, on one stream |
+| deletions.py | the recent deletions in a lock's wait queue |
 | endpoints.py | failover, authentication, and which requests may be retried |
 | transport.py | the interface to the network |
 | dialer.py, grpc_channel.py, grpc_calls.py | the `grpcio` implementation of transport.py |

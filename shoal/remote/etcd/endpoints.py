@@ -1,8 +1,8 @@
 """The endpoints of an etcd cluster: failover, authentication, and retries.
 
-All requests go to the current endpoint. An endpoint becomes current only if it has completed a
-linearizable read since its last failure. A write is retried only if the error proves that etcd did
-not propose the write to Raft.
+All requests go to the current endpoint. An endpoint becomes current only after it has responded to
+a linearizable read, which shows that the endpoint has a quorum. A write to keys is retried only if
+the error proves that etcd did not apply the write.
 """
 
 from __future__ import annotations
@@ -32,7 +32,8 @@ LOGGER = logging.getLogger("shoal.remote")
 #: each attempt that times out.
 ATTEMPT_TIME: Final = 1.0
 
-#: The timeout of a write in seconds. By default, etcd itself times out after 7 seconds.
+#: The timeout in seconds for one attempt of a write. By default, etcd itself times out after 7
+#: seconds.
 WRITE_TIME: Final = 10.0
 
 #: The timeout in seconds for password authentication.
@@ -118,7 +119,8 @@ class Endpoints:
     """Sends requests to a healthy endpoint, from any event loop.
 
     Attributes:
-        link: The connection to the current endpoint, or None until a healthy endpoint is found.
+        link: The connection to the current endpoint, or None while no endpoint is known to be
+            healthy.
         timeout: The timeout in seconds of a request, including all of its retries.
         responses: The number of successful requests.
     """
@@ -211,7 +213,7 @@ class Endpoints:
         Call this on the background thread.
 
         Raises:
-            Refused: etcd has rejected the user or the password.
+            Refused: etcd has rejected the credentials, or requires credentials and none were given.
         """
         now = asyncio.get_running_loop().time
         until = now() + timeout
@@ -232,8 +234,8 @@ class Endpoints:
     async def _try_all(self) -> Refused | None:
         """Try each endpoint at most once, and make the first healthy endpoint the current one.
 
-        Return a `Refused` error if etcd rejects the credentials or requires missing credentials,
-        and None otherwise.
+        Return a `Refused` error if etcd rejects the credentials, or requires credentials and none
+        were given. Otherwise return None.
         """
         for _ in self._addresses:
             address = self._addresses[self._next % len(self._addresses)]

@@ -122,9 +122,10 @@ class BlockingCaller:
 class AsyncCaller:
     """Makes calls on a channel of `grpc.aio`, on the running event loop.
 
-    One local timer enforces the timeouts of all calls. A gRPC deadline would add a header to each
-    call, and a timer on both the client and the server. When a call times out, this class cancels
-    the call, and gRPC notifies the server of the cancellation.
+    One local timer enforces the timeouts of all calls, unless the class has fallen back to the
+    public API. The timer is cheaper than a gRPC deadline, which would add a header to each call,
+    and a timer on both the client and the server. When a call times out, this class cancels the
+    call, and gRPC notifies the server of the cancellation.
     """
 
     def __init__(self, channel: Any) -> None:

@@ -29,7 +29,7 @@ def unsupported(what: str) -> Refused:
 
 
 def encode_key(key: str) -> bytes:
-    """Return a key in UTF-8. Surrogate escapes represent the bytes of a binary key."""
+    """Encode a key as UTF-8. Surrogate escapes in `key` become the raw bytes of a binary key."""
     if not isinstance(key, str):
         raise TypeError(f"a key must be a string, not {type(key).__name__}")
     return key.encode(errors="surrogateescape")
@@ -176,10 +176,10 @@ def guarded(operations: Sequence[object]) -> list[int]:
 class TxnBuilder:
     """Builds the request for a transaction.
 
-    etcd has no conditions on single operations. A `then` or `otherwise` branch that contains
-    conditional operations therefore becomes a nested transaction. The nested transaction runs the
-    branch if all conditions are true. If a condition is false, the nested transaction instead reads
-    the keys whose conditions failed.
+    etcd supports conditions only on a whole transaction, not on a single operation. A `then` or
+    `otherwise` branch that contains conditional operations therefore becomes a nested transaction.
+    The nested transaction runs the branch if all conditions are true. If a condition is false, the
+    nested transaction instead reads the keys whose conditions failed.
 
     Attributes:
         leases: Maps each TTL in milliseconds to a lease ID.

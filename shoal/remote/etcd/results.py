@@ -120,8 +120,8 @@ class TxnReader:
     def read(self, txn: Txn, response: Any) -> TxnOk | TxnFailed | None:
         """Return the transaction's result, or None if the transaction must be rebuilt and resent.
 
-        None means that nothing was applied, because the request assumed wrongly whether the key of
-        a conditional `Delete` exists.
+        None means that nothing was applied, because the request expected the key of a conditional
+        `Delete` to exist and the key did not, or the reverse.
         """
         operations = txn.then if response.succeeded else txn.otherwise
         responses = response.responses

@@ -236,7 +236,7 @@ class EtcdStore(RemoteStore):
             selection = evolve(selection, after=found.next, revision=found.revision)
 
     async def revision(self) -> int:
-        """Return the current revision, regardless of the user's read permissions."""
+        """Return the current revision, even if the etcd user has no read permission."""
         return int((await self._header()).revision)
 
     async def _header(self) -> Any:
@@ -461,7 +461,8 @@ class EtcdStore(RemoteStore):
     async def _past_change(self, key: str, now: GetOk, after: int) -> Event | None:
         """Return an event if `key` has changed since the revision `after`, and None otherwise.
 
-        `now` is the result of reading the key's current state.
+        `now` is the result of reading the key's current state. If the key was created and deleted
+        again since `after`, the result is also None.
         """
         if (entry := now.entry) is not None:
             if entry.mod_revision <= after:

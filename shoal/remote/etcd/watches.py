@@ -153,7 +153,8 @@ class WatchStream:
     def maintain(self) -> None:
         """Cancel subscriptions unused for `IDLE_TIME`, and request a progress notification.
 
-        Close the stream if it has had no subscription since the previous call.
+        If the stream has no subscription left, and none was created since the previous call, close
+        the stream instead of requesting a notification.
         """
         now = self._loop.time()
         for key, idle in tuple(self._idle.items()):
