@@ -79,6 +79,7 @@ class Writer:
     def __init__(self, host: Host, directory: Directory) -> None:
         self._host = host
         self._directory = directory
+        self._network = host.world.network
         self._work: deque[tuple[Callable[[Any], None], Any]] = deque()
         host.writers.append(self)
 
@@ -89,7 +90,18 @@ class Writer:
             self._begin()
 
     def _begin(self) -> None:
-        asyncio.get_running_loop().call_later(self._host.sync_time(), self._finish)
+        # The network's queue is cheaper than a timer of the event loop.
+        network, host = self._network, self._host
+        network.at(network.now + host.sync_time(), self._on_synced, host.name)
+
+    def _on_synced(self, *_: object) -> None:
+        host = self._host
+        if not self._work:  # the process has ended
+            return
+        if host.process.is_paused:  # the event loop defers the call until the process resumes
+            host.world.loop.call_soon(self._finish, context=host.thread)
+        else:
+            host.thread.run(self._finish)
 
     def _finish(self) -> None:
         function, argument = self._work[0]
