@@ -100,7 +100,7 @@ class FrontendNode(NodeCore):
         return self._service.timings
 
     def force_leave(self, name: str) -> None:
-        """Change the gossip status of the failed server `name` to left; ignore a live server."""
+        """Mark the failed server `name` as `left` in gossip; do nothing if the server is alive."""
         known = [each for each in self.machine.servers.values() if each.name == name]
         if known and not known[0].is_alive:
             self._call(self.machine.force_leave, name)
@@ -137,7 +137,7 @@ class FrontendNode(NodeCore):
         super()._handle(output)
 
     async def transfer(self, raft_id: str) -> None:
-        """Transfer leadership to the server `raft_id`; wait until this server is not the leader."""
+        """Start a leadership transfer to `raft_id`; wait until this server has stepped down."""
         self._store.transfer(raft_id, asyncio.get_running_loop().time())
         while self.leads:  # noqa: ASYNC110 - the wait ends within milliseconds
             await asyncio.sleep(TRANSFER_PAUSE)
@@ -147,7 +147,7 @@ class FrontendNode(NodeCore):
 
         Args:
             request: The request.
-            read: A function that converts the outcome of the write to the result. Its argument is
+            read: A function that computes the result of the returned `Pending`. Its argument is
                 either the response or an error that `StoreClient.write` would raise.
         """
         return self.local_client.write(request, read)
@@ -155,7 +155,7 @@ class FrontendNode(NodeCore):
     def begin_read(self, request: bytes, read: Decode[T]) -> Awaitable[T]:
         """Start a linearizable read.
 
-        `read` converts the outcome, which is the response or an error, to the result.
+        `read` is called with the response or an error, and computes the result of the awaitable.
         """
         return self.local_client.read(request, read)
 

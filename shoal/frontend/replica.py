@@ -1,7 +1,7 @@
 """The base class of replicas that execute etcd or ZooKeeper requests from the Raft log.
 
-Each log entry contains a request as the client sent it. Every server executes the request when it
-applies the entry, so the request is atomic. Execution must be deterministic: it may use only the
+A client's write request is stored in one log entry. Every server executes the whole request when it
+applies that entry, so the request is atomic. Execution must be deterministic: it may use only the
 state, the request and the entry's timestamp.
 """
 

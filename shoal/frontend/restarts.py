@@ -1,8 +1,8 @@
 """Runs a server, and restarts the server if it fails because its disk is full.
 
-The restart includes the client connections, not only the server's Shoal node. A restarted node has
-a new replica, so the watches that clients registered on the old replica would never fire again if
-the connections stayed open.
+A restart closes the client connections, in addition to replacing the server's Shoal node. The new
+node has a new replica, so the watches that clients registered on the old replica would never fire
+again if the connections stayed open.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ async def serve(make: Callable[[], ServerT], on_started: Callable[[ServerT], Non
         on_started: Called after each start.
 
     Raises:
-        ShoalError: The server cannot start, or has failed for a reason other than a full disk.
+        ShoalError: The first start fails, or the server fails for a reason other than a full disk.
+            A failed restart is retried, unless the cause is a broken disk.
     """
     is_waiting = False
     while True:

@@ -115,7 +115,9 @@ def listening(place: str) -> Iterator[None]:
 
 
 def bind(address: Address, place: str) -> socket.socket:
-    """Return a socket that is bound to an address; a wildcard address accepts IPv4 and IPv6.
+    """Return a socket that listens on `address`.
+
+    A wildcard address accepts both IPv4 and IPv6 if the host supports dual-stack sockets.
 
     Raises:
         CannotStart: The address cannot be bound. The error message contains `place`, which names

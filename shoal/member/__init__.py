@@ -1,4 +1,4 @@
-"""A running member of a cluster: membership, events, queries and coordinates on one address.
+"""A running cluster member, which provides membership, events, queries and network coordinates.
 
 | module | contents |
 |---|---|

@@ -80,7 +80,7 @@ _listening: WeakKeyDictionary[MemberCore, int] = WeakKeyDictionary()
 class MemberCore(Running):
     """A cluster member, for code that runs on the member's own event loop.
 
-    The arguments and methods are the same as for `shoal.Member`.
+    The arguments are the same as for `shoal.Member`, which forwards its calls to this class.
     """
 
     def __init__(
@@ -348,7 +348,7 @@ class MemberCore(Running):
         await self._halt()
 
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
-        """Fail pending calls with `reason`, and end all event and response streams.
+        """Fail pending joins and later calls with `reason`; end all event and response streams.
 
         `wanted` is true if the application requested the shutdown, in which case the streams end
         normally. Otherwise, reading a stream raises `reason`.
@@ -389,7 +389,7 @@ class MemberCore(Running):
         agents, leave and start a new member instead.
 
         Args:
-            advertise: `HOST` or `HOST:PORT`; None for the host's current address.
+            advertise: `IP` or `IP:PORT`, not a host name; None for the host's current address.
 
         Raises:
             Refused: The new address and the tags together exceed the size limit of the member's
@@ -403,7 +403,7 @@ class MemberCore(Running):
         The new tags also apply if you stop this object and start it again.
 
         Raises:
-            Refused: The tags take more than 512 bytes.
+            Refused: The encoded tags exceed 512 bytes.
         """
         self._call(self.machine.set_tags, check_tags(tags))
         self._tags = dict(tags)  # for a restart
@@ -415,8 +415,8 @@ class MemberCore(Running):
 
         Args:
             name: The event's name.
-            payload: The event's data. The name and the payload together may have at most 512 bytes,
-                unless `limits` allows more.
+            payload: The event's data. The encoded event (name, payload and a small header) may have
+                at most 512 bytes, unless `limits` sets another size.
             coalesce: Whether a newer event with the same name may replace this event before
                 delivery.
 
@@ -443,8 +443,8 @@ class MemberCore(Running):
     def events(self, *, limit: int = EVENTS_MAX) -> Events:
         """Return a stream of all future events, for `async for`; see `Events`.
 
-        The stream ends when this member has left. The stream raises `NameTaken` if this member
-        loses a name conflict with another member.
+        The stream ends when this member leaves or is closed. The stream raises `NameTaken` if this
+        member loses a name conflict with another member.
 
         Args:
             limit: The maximum number of buffered events. Beyond this limit, the oldest events are
@@ -468,14 +468,15 @@ class MemberCore(Running):
 
         Args:
             name: The query's name.
-            payload: The query's data; at most 1024 bytes, unless `limits` allows more.
+            payload: The query's data. The encoded query (name, payload, filters and a header) may
+                have at most 1024 bytes, unless `limits` sets another size.
             nodes: Query only the members with these names; None for all members.
             tags: A regular expression for each tag name. Only members whose tag values match all of
                 the expressions are queried.
             timeout: Seconds to wait for responses; the default grows with the cluster's size.
 
         Raises:
-            Refused: The query is too large, or too many queries are open or in flight.
+            Refused: The query is too large, or too many queries await responses or gossip.
             ValueError: `nodes` is empty.
         """
         check_timeout(timeout)

@@ -81,7 +81,9 @@ class Discovery:
     async def start(self) -> None:
         """Start the tasks that contact the seeds and that monitor the host's IP address.
 
-        If there are seeds, return only after the first attempt to contact the seeds.
+        The address is monitored only if the member listens on a wildcard address and has no
+        `advertised` address. If there are seeds, return when the first attempt to contact the seeds
+        has ended or another member has been found.
         """
         self._first_search = asyncio.Event()  # a restart may run on another event loop
         self._has_met = False
@@ -191,8 +193,8 @@ class Discovery:
     async def _search(self) -> None:
         """Contact the seeds periodically, because a host name may resolve to new addresses.
 
-        This task stops `SerfAgent` from retrying failed seeds itself, because an address that
-        failed may later belong to another cluster.
+        This task passes `remember=False`, so that `SerfAgent` does not retry a failed address
+        itself. An address that failed may later belong to another cluster.
         """
         member, pause, is_logged = self._member, SEARCH_PAUSE, False
         while True:

@@ -134,7 +134,8 @@ async def list_remote_members(
         patience: The timeout in seconds.
 
     Raises:
-        Unreachable: No member responded at the address, or the response could not be decoded.
+        Unreachable: No member responded at the address, the member rejected the request, or the
+            response could not be decoded.
     """
     with explained(address, key, patience):
         async with asyncio.timeout(patience):

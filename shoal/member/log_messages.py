@@ -1,7 +1,8 @@
 """A member's log lines, which go to the standard `logging` logger `shoal.member`.
 
-If a remote host can trigger a warning, the warning is logged only once for each host and reason.
-Repeats are logged at level `DEBUG`. A remote host therefore cannot fill the disk.
+A warning about a rejected message or member is logged once for each host and reason, so that a
+remote host cannot flood the log by repeating a message. Repeats are logged at level `DEBUG`. The
+logger remembers the latest `COMPLAINTS_MAX` pairs of host and reason.
 """
 
 from __future__ import annotations

@@ -52,16 +52,16 @@ class Member(PublicObject):
             The list may include this member. Each join attempt resolves a host name to all of its
             addresses. Until a seed responds, this member forms a single-member cluster and keeps
             retrying.
-        tags: Key-value pairs that describe this member to other members. The total size is limited
-            to 512 bytes.
+        tags: Key-value pairs that describe this member to other members. The encoded tags may have
+            at most 512 bytes.
         key: The key that encrypts all traffic: 16, 24 or 32 bytes, or their base64 encoding as
             printed by `serf keygen`. All members need the same key.
         directory: The directory in which the member saves its peers' addresses, so that it can
             rejoin the cluster after a restart.
         profile: The name of a timing preset, or a `memberlist.Config`. The presets are `lan`, `wan`
             and `local` (all members on one host).
-        limits: The limits on events and queries. The default is Serf's limits, with times scaled to
-            `profile`.
+        limits: The limits on events and queries. The default is Serf's limits, with the query
+            timeout and the delay after a leave scaled to the gossip interval of `profile`.
 
     Raises:
         ValueError, TypeError: An argument is invalid. The message names the argument.
@@ -135,9 +135,9 @@ class Member(PublicObject):
     async def stop(self) -> None:
         """Stop the member or node, as exiting a `with` block does.
 
-        On a server, this method calls `close`. On any other member, this method calls `leave`.
-
-        A server remains a member of the cluster, because it is expected to restart.
+        On a server of the replicated store, this method calls `close`: the server does not leave
+        the cluster, because it is expected to restart. On any other member, this method calls
+        `leave`.
         """
         await (self.leave() if self._core.leaves_at_end else self.close())
 
@@ -287,7 +287,7 @@ class Member(PublicObject):
         The new tags also apply if you stop this object and start it again.
 
         Raises:
-            Refused: The tags take more than 512 bytes.
+            Refused: The encoded tags exceed 512 bytes.
         """
         await self._run(self._core.set_tags(tags))
 
@@ -300,7 +300,7 @@ class Member(PublicObject):
         agents, leave and start a new member instead.
 
         Args:
-            advertise: `HOST` or `HOST:PORT`; None for the host's current address.
+            advertise: `IP` or `IP:PORT`, not a host name; None for the host's current address.
 
         Raises:
             Refused: The new address and the tags together exceed the size limit of the member's
@@ -315,8 +315,8 @@ class Member(PublicObject):
 
         Args:
             name: The event's name.
-            payload: The event's data. The name and the payload together may have at most 512 bytes,
-                unless `limits` allows more.
+            payload: The event's data. The encoded event (name, payload and a small header) may have
+                at most 512 bytes, unless `limits` sets another size.
             coalesce: Whether a newer event with the same name may replace this event before
                 delivery.
 
@@ -337,8 +337,8 @@ class Member(PublicObject):
     def events(self, *, limit: int = EVENTS_MAX) -> Events:
         """Return a stream of all future events, for `async for`; see `Events`.
 
-        The stream ends when this member has left. The stream raises `NameTaken` if this member
-        loses a name conflict with another member.
+        The stream ends when this member leaves or is closed. The stream raises `NameTaken` if this
+        member loses a name conflict with another member.
 
         Args:
             limit: The maximum number of buffered events. Beyond this limit, the oldest events are
@@ -359,14 +359,15 @@ class Member(PublicObject):
 
         Args:
             name: The query's name.
-            payload: The query's data; at most 1024 bytes, unless `limits` allows more.
+            payload: The query's data. The encoded query (name, payload, filters and a header) may
+                have at most 1024 bytes, unless `limits` sets another size.
             nodes: Query only the members with these names; None for all members.
             tags: A regular expression for each tag name. Only members whose tag values match all of
                 the expressions are queried.
             timeout: Seconds to wait for responses; the default grows with the cluster's size.
 
         Raises:
-            Refused: The query is too large, or too many queries are open or in flight.
+            Refused: The query is too large, or too many queries await responses or gossip.
             ValueError: `nodes` is empty.
         """
         return self._open_stream(
@@ -375,7 +376,7 @@ class Member(PublicObject):
         )
 
     def ring(self, *, tags: Mapping[str, str] | None = None) -> Ring:
-        """Return a consistent hash ring of the live members, which updates automatically.
+        """Return a consistent hash ring that automatically tracks the set of live members.
 
         Look up keys with the ring's `owner` and `owners` methods. Ownership does not provide mutual
         exclusion, because processes with different member lists can compute different owners.

@@ -1,4 +1,4 @@
-"""Validates a member's arguments before anything is opened. Each error names the argument."""
+"""Validates a member's arguments, with error messages that name the invalid argument."""
 
 from __future__ import annotations
 
@@ -149,8 +149,9 @@ def gossip_config(profile: Profile | memberlist.Config) -> memberlist.Config:
 def limits_config(
     gossip: memberlist.Config, limits: serfevents.Config | None, *, remembers: bool
 ) -> serfevents.Config:
-    """Return `limits`, or the default `serfevents.Config`, with the gossip interval of `gossip`.
+    """Return a copy of `limits` that has the gossip interval of `gossip`.
 
+    If `limits` is None, the default `serfevents.Config` is used.
     `remembers` specifies whether the member saves a snapshot file.
     """
     if limits is None:

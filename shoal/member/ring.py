@@ -63,7 +63,7 @@ class Ring(PublicObject):
         raise LookupError(f"no live member has the tags {dict(self._tags)}")
 
     def owners(self, key: str | bytes, count: int) -> tuple[Peer, ...]:
-        """Return up to `count` distinct members: the owner of `key`, then the next on the ring."""
+        """Return up to `count` distinct members: the owner of `key`, then its ring successors."""
         if not isinstance(key, str | bytes):
             raise TypeError(f"key must be str or bytes, not {type(key).__name__}")
         peers = self._peers()

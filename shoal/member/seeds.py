@@ -34,7 +34,7 @@ def parse_seeds(seeds: Seeds) -> tuple[Address, ...]:
     """Parse seeds given as `HOST` or `HOST:PORT`, where `HOST` is a name or an IP address.
 
     Raises:
-        TypeError: `seeds` is not a list of strings.
+        TypeError: `seeds` is neither an `Address` nor an iterable of strings or addresses.
         ValueError: A seed is not an address.
 
     >>> parse_seeds(["db.internal", "10.0.0.5:7000"])
@@ -73,9 +73,9 @@ def due(
 
     A member that is alone contacts all seeds. In a larger cluster, only a few randomly chosen
     members contact the seeds in each interval, because a thousand concurrent joins would flood a
-    seed. The chosen members skip any seed that is the IP address of a known member. If the known
-    member has failed, another cluster may now use its address. `SerfAgent` therefore does not join
-    through that address, but probes the address with the failed member's name.
+    seed. The chosen members skip any seed that is the IP address of a known member, even a failed
+    one, because another cluster may now use a failed member's address. Instead of joining through
+    such an address, `SerfAgent` sends a probe that names the failed member.
 
     Args:
         seeds: All seeds.
@@ -99,7 +99,10 @@ def due(
 
 
 async def resolve(seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
-    """Return the current addresses of the seeds, and an error for each seed that has none."""
+    """Return the current addresses of the seeds, and an error for each seed that has none.
+
+    At most `ADDRESSES_MAX` addresses are returned.
+    """
     seeds = tuple(seeds)
     found: dict[Address, None] = {}
     failures: dict[str, str] = {}

@@ -126,7 +126,7 @@ class Stream(ProcessBound, Generic[_T]):
 
 
 class Events(Stream[Event]):
-    """The events of a member since the call of `Member.events`.
+    """A stream of the events that a member receives after the call of `Member.events`.
 
     Args:
         limit: The maximum number of buffered events. Beyond this limit, the oldest events are
@@ -162,9 +162,10 @@ class QueryResponses(Stream[QueryAnswered]):
     """The responses to one query, at most one per member. The stream can be read only once.
 
     Attributes:
-        outcome: The numbers of members that were queried and that responded. `outcome.complete` is
-            true if every queried member responded. `outcome` is None until the query has finished,
-            and stays None if this member is closed before then.
+        outcome: How many members were expected to respond, and how many responded. Members that
+            failed or left during the query are not expected. `outcome.complete` is true if at least
+            one member was expected and all expected members responded. `outcome` is None until the
+            query has finished, and stays None if this member is closed before then.
     """
 
     def __init__(self) -> None:

@@ -36,8 +36,8 @@ async def serve(
         text: A function that returns the metrics, such as `node.metrics` or a custom function that
             calls `render`.
         host: An address of this host.
-        port: The port; 0 selects a free port, which the result's `sockets[0].getsockname()`
-            returns.
+        port: The port; 0 selects a free port. To find the selected port, call
+            `sockets[0].getsockname()` on the returned server.
         missing: A function that returns the reason why the program is not ready, or "" if it is
             ready.
 

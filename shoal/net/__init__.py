@@ -1,1 +1,1 @@
-"""Local addresses, address formatting and connection limits."""
+"""Local addresses, address formatting, socket creation and connection limits."""

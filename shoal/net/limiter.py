@@ -1,7 +1,7 @@
 """Helpers for servers that limit their number of open connections.
 
-`Evictor` closes surplus connections, and two functions compute how many file descriptors are
-available.
+`Evictor` closes surplus connections. `files_max` and `files_reserved` determine how many file
+descriptors are available for connections.
 
 Each server has its own policy for which connections to close.
 """

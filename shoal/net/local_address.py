@@ -32,8 +32,9 @@ def moved_to(announced: Address, bound: Address) -> Address | None:
     """Return the host's new address if the host has lost the advertised address; otherwise None.
 
     If the host still has the advertised address, that address is kept even if the routing table
-    prefers another. If the host has only a loopback address, the result is None, because no better
-    address exists.
+    prefers another address. The exception is an advertised loopback address, which is replaced as
+    soon as the host has another address. If the host has only a loopback address, the result is
+    None.
 
     Args:
         announced: The currently advertised address.

@@ -8,9 +8,10 @@
 | `server` | the listener, peer connections and the log writer |
 | `cluster` | sans-I/O: bootstrap, autopilot and clone detection |
 | `state` | sans-I/O: Raft with the store, snapshots and expiry |
-| `objects` | replicated objects: an application's classes on the same log |
+| `objects` | replicated objects: an application's classes, replicated through the store's log |
 | `wire` | framing, messages and TLS |
 | `recovery` | restoring a cluster that has lost its quorum |
+| `revisions` | the revision at which a recovered or restored store continues |
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Membership changes by operators, and alarms; both are replicated through the log.
 
-This module only records the requests. The actual list of servers, and each server's name and URLs,
-come from gossip and from the Raft configuration.
+This module records membership requests in the replicated state, but does not change the Raft
+configuration. The actual list of servers comes from gossip and from the Raft configuration. Each
+server's name and URLs come from gossip, and are also recorded here for when the server is down.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ def _await(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _enter(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Give a server that has joined the member ID that is reserved for its peer URLs, if any."""
+    """If a member ID is reserved for a newly joined server's peer URLs, assign that ID."""
     number = announced(state, message.raftID, message.peerURLs)
     if number is not None:
         state.awaited.discard(number)
@@ -104,7 +105,7 @@ def _remove(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _alarm(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Activate or deactivate alarms; the response lists the affected alarms."""
+    """List, activate or deactivate alarms; the response contains the matching alarms."""
     wanted = message.memberID, message.alarm
     found = [
         (member, kind)
@@ -121,7 +122,7 @@ def _alarm(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _downgrade(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Record a downgrade target version, as etcd does; the servers' behaviour is unchanged."""
+    """Validate, record or cancel a downgrade target version, which does not affect behaviour."""
     if message.action == _CANCEL:
         if not state.downgrade:
             raise refused("no inflight downgrade job")

@@ -133,7 +133,7 @@ def _unlimited(operate: Operation) -> Operation:
     return unlimited
 
 
-#: The requests that may modify the state.
+#: The requests that are replicated through the log.
 CHANGES: Final[Operations] = {
     "Put": (pb.PutRequest, rules.put, _put),
     "DeleteRange": (pb.DeleteRangeRequest, rules.delete_range, _delete_range),

@@ -1,6 +1,6 @@
 """One server's replica of the state, which runs etcd's requests in log order.
 
-A snapshot consists of the length of the result of `State.export` (8 bytes), that result, and the
+A snapshot is the output of `State.export`, prefixed with its length (8 bytes) and followed by the
 snapshot that the base class `FrontendReplica` writes.
 """
 
@@ -49,7 +49,7 @@ class EtcdReplica(FrontendReplica):
         self.store = self.state.etcd.store
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:
-        """Return whether a server may become a voter; a learner may not until it is promoted.
+        """Return whether a server may become a voter; a learner must be promoted first.
 
         While the cluster has learners, a server whose member ID is not known yet could be a
         learner. Such a server may become a voter only if `replaces` is true, which means that the

@@ -1,8 +1,9 @@
 """The encoding of requests and responses between servers and in the log.
 
-    request    name of the method, NUL, user, NUL, the message as the client sent it
-    answer     0, revision (8 bytes), the message without its header; or the code of an error and
-               its text
+- A request is the prefix byte `REQUEST`, the method name, NUL, the user name, NUL, and the client's
+  protobuf message.
+- A successful response is a zero byte, the revision (8 bytes), and the protobuf response.
+- An error response is the gRPC status code (1 byte) and the error message.
 
 The encoded response omits etcd's `ResponseHeader`. That header identifies the server to which the
 client is connected, so only that server can add the header.
@@ -28,7 +29,7 @@ def encode_request(method: str, user: str, message: bytes) -> bytes:
 
 
 def decode_request(data: bytes) -> tuple[str, str, bytes]:
-    """Return the method, the user and the message of a request.
+    """Return the method, the user and the message of a request without its prefix byte.
 
     Raises:
         ValueError: The bytes are not a request.

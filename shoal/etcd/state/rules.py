@@ -28,7 +28,7 @@ def root(state: State, user: str, message: Any) -> None:  # noqa: ARG001
 def alarm(state: State, user: str, message: Any) -> None:
     """Allow any authenticated user to list alarms; require the `root` role to change alarms.
 
-    Health checks list the alarms.
+    Listing does not require the `root` role, because health checks list the alarms.
     """
     (root if message.action else known)(state, user, message)
 
@@ -91,13 +91,13 @@ def lease_time_to_live(state: State, user: str, message: Any) -> None:
 
 
 def own_user(state: State, user: str, message: Any) -> None:
-    """Allow users to read their own account, and `root` to read any account."""
+    """Allow users to read their own account; require the `root` role for other accounts."""
     if not user or user != message.name:
         state.users.check_root(user)
 
 
 def own_role(state: State, user: str, message: Any) -> None:
-    """Allow users to read the roles that they were granted, and `root` to read any role."""
+    """Allow users to read their own roles; require the `root` role to read other roles."""
     found = state.users.users.get(user)
     if found is None or message.role not in found.roles:
         state.users.check_root(user)

@@ -37,7 +37,7 @@ _HEADER, _RANGE, _PUT, _RESPONSES = b"\x0a", b"\x0a", b"\x12", b"\x1a"
 
 
 def read(state: State, message: Any) -> bytes | None:
-    """Return the response to a read of one key at the current revision; None for other reads."""
+    """Return the response to a read of one key without options; None for other reads."""
     if not message.key or (
         message.range_end
         or message.revision
@@ -58,8 +58,8 @@ def read(state: State, message: Any) -> bytes | None:
 def put(state: State, message: Any, now: int) -> bool:
     """Execute a put that has only a key and a value, and return True.
 
-    Return False, and change nothing, if the put has a lease or any option, or is larger than
-    `SIZE_MAX` bytes.
+    Return False, and change nothing, if the put has an empty key, a lease or any option, or is
+    larger than `SIZE_MAX` bytes.
     """
     if message.lease or not _is_plain(message) or message.ByteSize() > SIZE_MAX:
         return False
@@ -68,9 +68,10 @@ def put(state: State, message: Any, now: int) -> bool:
 
 
 def txn(state: State, message: Any, now: int) -> Outcome | None:
-    """Run a compare-and-swap transaction; return None if the transaction has another form.
+    """Run a compare-and-swap transaction; return None if the fast path does not apply.
 
-    A compare-and-swap has one comparison, one put on success, and at most one read on failure.
+    The transaction must have one comparison of a key's version or revision, one put on success, and
+    at most one single-key read on failure. Its size must not exceed `SIZE_MAX` bytes.
     """
     if len(message.compare) != 1 or len(message.success) != 1 or len(message.failure) > 1:
         return None
@@ -106,7 +107,7 @@ def _write(state: State, message: Any, now: int) -> None:
 
 
 def _compared(state: State, compare: Any) -> bool | None:
-    """Return whether a numeric comparison on one key holds; None for other comparisons."""
+    """Evaluate a comparison of one key's version or revision; None for other comparisons."""
     target, result = compare.target, compare.result
     if not compare.key or compare.range_end or not 0 <= target < 3 or not 0 <= result < 4:
         return None

@@ -25,8 +25,8 @@ class Attributes(NamedTuple):
         name: The server's name.
         client_urls: The server's client URLs, separated by commas.
         peer_urls: The server's peer URLs, separated by commas.
-        level: The server's feature level, a number that increases with each release that adds
-            features that all servers must support.
+        level: The server's feature level. A release raises this number when it adds a feature that
+            can be used only once all servers support it.
     """
 
     name: str = ""
@@ -76,7 +76,10 @@ class State:
         self.checksum: tuple[int, int] | None = None
 
     def export(self) -> bytes:
-        """Serialise all state except the key-value store; all servers produce the same bytes."""
+        """Serialise the replicated state, except the key-value store and `checksum`.
+
+        Servers that have applied the same log entries produce the same bytes.
+        """
         parts = {
             "users": self.users.export(),
             "peer_urls": sorted(self.peer_urls.items()),
@@ -92,9 +95,10 @@ class State:
         return bytes(msgpack.packb(parts))
 
     def restore(self, exported: bytes, store: Store) -> None:
-        """Replace the whole state: keys and leases come from `store`, and the rest from `exported`.
+        """Replace the state: keys and leases come from `store`, and the rest from `exported`.
 
-        `exported` is a result of `export`. Open watches continue on the new state.
+        `exported` is a result of `export`. `checksum` is not changed. Open watches continue on the
+        new state.
         """
         parts = msgpack.unpackb(exported)
         self.users = Users.restore(parts["users"])
@@ -120,7 +124,7 @@ class State:
 Outcome: TypeAlias = tuple[int, Any]
 
 #: A function that runs a request. The arguments are the state, the client's protobuf message and
-#: the timestamp of the log entry in milliseconds.
+#: a time in milliseconds: the log entry's timestamp for a write, or the store's clock for a read.
 Operation: TypeAlias = Callable[[State, Any, int], Outcome]
 
 #: An authorisation check. The arguments are the state, a user name and the client's protobuf

@@ -35,7 +35,7 @@ class User:
     """A user.
 
     Attributes:
-        password: The bcrypt hash; empty for a user that authenticates with a certificate.
+        password: The bcrypt hash; empty for a user without a password, who needs a certificate.
         roles: The names of the user's roles.
     """
 
@@ -223,7 +223,10 @@ class Users:
     # --- snapshots
 
     def export(self) -> list[Any]:
-        """Return all users and roles as sorted lists, so that all servers return the same value."""
+        """Return `is_enabled`, `revision`, the users and the roles, for a snapshot.
+
+        The users and roles are sorted, so that all servers return the same value.
+        """
         users = [
             [name, user.password, sorted(user.roles)] for name, user in sorted(self.users.items())
         ]

@@ -145,7 +145,7 @@ class Call:
         """Process the next bytes of the request body, which contains the client's messages.
 
         Raises:
-            EtcdError: A message is too large, or compressed.
+            EtcdError: A message is too large or compressed, or too many messages are unread.
         """
         size = len(data) - _PREFIX
         if not self._buffer and 0 <= size == int.from_bytes(data[:_PREFIX], "big"):
@@ -201,7 +201,7 @@ class Call:
         self._fail(error)
 
     def _ended(self, task: asyncio.Future[Any] | PendingRequest[Any]) -> None:
-        """Send the result or the error of the finished handler `task`, which ends the gRPC call."""
+        """End the gRPC call by sending the result or the error of the finished handler `task`."""
         if task.cancelled():
             return
         error = task.exception()

@@ -1,4 +1,7 @@
-"""Parses JSON requests. protobuf's parser skips invalid values, so values are validated first."""
+"""Parses JSON requests.
+
+Values are validated first, because protobuf's parser silently skips some invalid values.
+"""
 
 from __future__ import annotations
 

@@ -53,7 +53,7 @@ async def answer_page(
 
 
 def _alarm(backend: Backend, excluded: Sequence[str]) -> str:
-    """Return `ALARM <name>` for an active alarm that is not in `excluded`, or "" if none is."""
+    """Return `ALARM <name>` for an active alarm that is not in `excluded`; otherwise ""."""
     names = {ALARMS[kind].name for _, kind in backend.copy.state.alarms}
     return "".join(f"ALARM {name}" for name in sorted(names - {*excluded})[:1])
 

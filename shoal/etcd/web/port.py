@@ -35,7 +35,7 @@ class Port:
         telemetry: Counts calls and bytes.
         answer_soon: A function that schedules a call of a connection's `write_frames` method for
             the end of the current event-loop iteration.
-        settings: The server's settings, for the limits of a connection.
+        settings: The server's settings, which specify each connection's limits and keepalive.
     """
 
     def __init__(
@@ -210,7 +210,7 @@ class PortConnection(asyncio.Protocol):
 
 
 def _common_name(certificate: dict[str, Any] | None) -> str:
-    """Return the common name from a client certificate in the `ssl` module's format."""
+    """Return the common name from the result of `SSLSocket.getpeercert`; "" if there is none."""
     for part in (certificate or {}).get("subject", ()):
         for name, value in part:
             if name == "commonName":

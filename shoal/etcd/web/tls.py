@@ -14,12 +14,13 @@ _VERSIONS: Final = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.T
 
 
 def tls_context(settings: Settings) -> ssl.SSLContext:
-    """Return the TLS context for the client port; it reloads changed certificate files.
+    """Return the client port's TLS context, which reloads changed certificate files.
 
     If `trusted_ca_file` is set, clients must present a certificate.
 
     Raises:
-        CannotStart: A TLS file or setting is invalid. The error message names the flag.
+        CannotStart: A TLS file or setting is invalid. The error message names the flag; an invalid
+            `--key-file` is reported as `--cert-file`.
     """
     files = settings.cert_file, settings.key_file, settings.trusted_ca_file
     return ReloadingContext(partial(_build, settings), (*files, settings.client_crl_file))

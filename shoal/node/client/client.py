@@ -1,4 +1,4 @@
-"""Sends store requests to the servers, and retries each request until a response or a timeout.
+"""Sends store requests to the servers, and retries until a response arrives or time runs out.
 
 The client owns a Raft client session. A caller notices a leader change only as a delay. Retries are
 safe, because a command's serial number in the session prevents a second execution, and reads have
@@ -69,7 +69,7 @@ class StoreClient:
         name: The node's name, for the servers' logs.
         servers: Returns the known servers by ID.
         local: The ID and the `StoreServer` of the local server, or None.
-        rng: The random number generator that chooses the retry delays, and the server to contact
+        rng: The random number generator for retry delays, and for choosing a server to contact
             while the leader is unknown.
         timeout: The default request timeout, in seconds.
         entry_size_max: Maximum size of a log entry, in bytes.
@@ -127,7 +127,8 @@ class StoreClient:
         Raises:
             OutcomeUnknown: The request may have been applied, or may still be.
             NoAnswer: The request was not applied.
-            StoreRefused: The store rejected the request.
+            StoreRefused: The request was rejected. The subclass `OversizedResponse` means instead
+                that the request was applied, but its response was too large.
         """
         self.check_size(request)
         until = self._until(timeout)
@@ -405,7 +406,7 @@ class StoreClient:
     def _explained(self, why: str) -> str:
         """Return the error message `why`, extended or replaced by a likely cause if one is known.
 
-        The cause is derived from gossip, for example that too few servers are alive.
+        The cause is derived from gossip; one example is that too few servers are alive.
         """
         live = [known.server for known in self._servers().values() if known.is_alive]
         if not live:
