@@ -1,8 +1,8 @@
 """Vivaldi network coordinates, with which each node estimates its round trip time to any other.
 
 A node sends its coordinate with every response, and measures the round trip time of each of its
-requests. From these samples alone `Client` adjusts the coordinate until distances between
-coordinates predict round trip times, even to peers that were never measured.
+requests. From these measurements alone, `Client` adjusts the node's coordinate until distances
+between coordinates predict round trip times, even to peers that were never measured.
 
 The package is pure, synchronous and deterministic, and has no sockets, clock or queue. The same
 constructor arguments, seed and samples give bit-identical results. The objects are not thread-safe,
@@ -20,9 +20,10 @@ or rejected with `SampleRejected`.
 - `vivaldi.testing`: latency models, a simulation loop and error statistics.
 
 The model has limits. Real networks violate the triangle inequality: for 79 % of the node pairs in
-the PlanetLab data set, a path through a third node is faster than the direct path. A sample taken
-through a proxy measures only the time to the proxy. An estimate does not indicate whether a peer is
-reachable. `Client.interval_to` returns a confidence band for an estimate.
+the PlanetLab data set of measured round trip times, a path through a third node is faster than the
+direct path. A sample taken through a proxy measures only the time to the proxy. An estimate does
+not indicate whether a peer is reachable. `Client.interval_to` returns a confidence band for an
+estimate.
 
 >>> from random import Random
 >>> from vivaldi import Client, Coordinate

@@ -20,7 +20,9 @@ from vivaldi.stats import Stats
 from vivaldi.steady_rule import SteadyRule, check_ranges
 
 BAND_FACTOR = 1.6
-"""Half-width of the confidence band, in multiples of the error estimate.
+"""Scales the confidence band relative to the error estimate.
+
+The band ranges from estimate / r to estimate * r, where r is 1 + `BAND_FACTOR` * error.
 
 With this factor, the band contains the true RTT for 80 % of the pairs in the PlanetLab data set.
 """
@@ -29,8 +31,8 @@ With this factor, the band contains the true RTT for 80 % of the pairs in the Pl
 class Client:
     """One node's network coordinate.
 
-    The client is deterministic: its state is a function of its constructor arguments, `rng` and the
-    sequence of its inputs. It has no clock and no output queue; `update` returns the result. A
+    The client is deterministic: its state is a function of its configuration, the seed of `rng` and
+    the sequence of its inputs. It has no clock and no output queue; `update` returns the result. A
     sample (a peer's coordinate and a measured round trip time) is either used or rejected with
     `SampleRejected`, and a rejection changes only a counter.
 
@@ -60,7 +62,7 @@ class Client:
 
     @property
     def coordinate(self) -> Coordinate:
-        """The coordinate to send to peers, which is the last result of `update`."""
+        """The current coordinate, to send to peers; `update` returns the same value."""
         return self._rule.coordinate
 
     @property
@@ -118,7 +120,7 @@ class Client:
         Raises:
             InvalidCoordinate: `other` has a different `space` name or number of dimensions, or a
                 field that is out of range; see the exception's `reason`.
-            InvalidRtt: `rtt` is out of range or not a number.
+            InvalidRtt: `rtt` is out of range or NaN.
 
         Complexity: O(dimensions).
         """
@@ -188,9 +190,9 @@ class Client:
 
         Every field of the saved coordinate must be within its valid range, even with
         `Config.serf()`, which does not check the ranges of peers' coordinates. The coordinate's
-        error estimate is raised to at least 0.3, and grows by 0.1 per hour of `age`, so that new
-        samples quickly correct a bad coordinate. The saved round trip times are dropped if `age`
-        exceeds one hour.
+        error estimate is raised to at least 0.3, and grows by 0.1 per hour of `age`, up to
+        `Config.error_max`. The larger error estimate lets new samples quickly correct a bad
+        coordinate. The saved round trip times are dropped if `age` exceeds one hour.
 
         Args:
             memory: The result of `export`.

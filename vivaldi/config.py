@@ -23,21 +23,23 @@ class Config:
 
     A space is a set of nodes whose coordinates are comparable, such as one LAN pool. All nodes of a
     space must have the same `dimensions`. The nodes should also have the same `error_max` and
-    `rtt_max`, because each node rejects coordinates beyond its own bounds (see `SteadyRule`). Nodes
-    with different profiles interoperate. The constants of the default profile were chosen by
-    measurement.
+    `rtt_max`, because a node with the default profile rejects coordinates beyond its own bounds
+    (see `SteadyRule`). Nodes with different profiles interoperate. The constants of the default
+    profile were chosen by measurement.
 
     Attributes:
         profile: The update rule.
         dimensions: Length of the vector; 1 to 64. Serf: 8.
-        error_max: The initial error estimate of a node, and the upper bound for local and peer
-            error estimates; 0.1 to 1000. Serf: 1.5.
-        error_step: Weight of a sample in the moving average of the error (ce in the paper);
-            0 < ce <= 1. Serf: 0.25.
+        error_max: The initial error estimate of a node, and the upper bound of its error estimate;
+            0.1 to 1000. The default profile also rejects a peer's coordinate with a larger error
+            estimate. Serf: 1.5.
+        error_step: The maximum weight of a sample in the moving average of the error (ce in the
+            Vivaldi paper); 0 < ce <= 1. Serf: 0.25.
         position_step: The maximum step towards a sample, as a fraction of the residual (measured
-            RTT minus estimated RTT). The paper calls it cc; 0 < cc <= 1. Serf: 0.25.
+            RTT minus estimated RTT). The Vivaldi paper calls this parameter cc; 0 < cc <= 1. Serf:
+            0.25.
         height_min: The minimum height of a coordinate (the latency of the node's access link), in
-            seconds; >= 0. Serf: 10 microseconds.
+            seconds; from 0 to `rtt_max`. Serf: 10 microseconds.
         filter_window: The number of round trip times stored per peer; 0 to 1024, and 0 means no
             filter. Serf: 3.
         filter_percentile: The percentile of a peer's stored round trip times that is used as the

@@ -25,7 +25,7 @@ DIMENSIONS_MAX = 64
 """The maximum number of dimensions in a decoded coordinate or a `Config`; Serf uses 8."""
 
 PAYLOAD_BYTES_MAX = 2048
-"""The maximum size of a payload to decode; a coordinate with 64 dimensions takes 630 bytes."""
+"""The maximum size of a payload to decode; a coordinate with 64 dimensions takes 636 bytes."""
 
 
 def check_coordinate(value: object, what: str) -> None:
@@ -58,10 +58,10 @@ class Coordinate:
     Attributes:
         vector: The Euclidean part, in seconds, as a tuple of length `dimensions`.
         error: The node's estimate of its own error, as a fraction of the round trip time; 0.0 is
-            perfect, and a node without samples has 1.5.
+            perfect, and a node without samples has `Config.error_max` (by default 1.5).
         adjustment: Seconds added to each distance estimate; may be negative. Only a client with
             `Config.serf()` produces a non-zero adjustment.
-        height: The latency of the node's access link to the network core, in seconds; > 0.
+        height: The latency of the node's access link to the network core, in seconds; >= 0.
         space: The name of the coordinate space, such as "lan" or "wan". The name is not sent to
             peers. Distances are defined only between coordinates of the same space.
     """
@@ -224,7 +224,8 @@ class Coordinate:
         """Create a coordinate from a parsed JSON object that has Serf's field names.
 
         Raises:
-            DecodeError: `fields` is not a mapping, or a field is not numeric.
+            DecodeError: `fields` is not a mapping, a field is not numeric, or `Vec` is not a list
+                of at most `DIMENSIONS_MAX` numbers.
         """
         if not isinstance(fields, Mapping):
             raise DecodeError("a coordinate must be a map of Adjustment, Error, Height and Vec")
@@ -262,14 +263,15 @@ def confidence_band(
     """Return the confidence band around `estimate`, given the errors of both nodes.
 
     The relative error of a pair is the root mean square of both nodes' errors, multiplied by
-    `factor`. The band extends further above the estimate than below, because round trip times have
-    no upper bound.
+    `factor`. The band ranges from `estimate` / r to `estimate` * r, where r is 1 plus that relative
+    error. The band extends further above the estimate than below, because round trip times have no
+    upper bound.
 
     Args:
         estimate: The estimated round trip time in seconds; >= 0.
         error: The relative error estimate (`Coordinate.error`) of one node; >= 0.
         other_error: The relative error estimate of the other node; >= 0.
-        factor: Width of the band in multiples of the error; > 0.
+        factor: Scales the error, and so the width of the band; > 0.
 
     >>> confidence_band(0.1, 0.25, 0.25, factor=4.0)
     Interval(low=0.05, estimate=0.1, high=0.2)

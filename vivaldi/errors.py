@@ -10,7 +10,7 @@ from enum import Enum
 
 
 class Rejection(Enum):
-    """Why a sample or a coordinate was rejected; these values are the keys of `Stats.rejected`."""
+    """Why a sample or a coordinate was rejected; the members are the keys of `Stats.rejected`."""
 
     SPACE = "coordinate of another space"
     DIMENSIONS = "coordinate of another number of dimensions"
@@ -53,7 +53,7 @@ class InvalidCoordinate(SampleRejected):
 
 
 class InvalidRtt(SampleRejected, ValueError):
-    """The round trip time of a sample is negative, too long or not a number."""
+    """The round trip time of a sample is negative, above `Config.rtt_max` or NaN."""
 
 
 class IncompatibleCoordinates(VivaldiError, ValueError):

@@ -59,7 +59,7 @@ def read_table(text: str) -> tuple[tuple[tuple[float, ...], ...], tuple[str, ...
 
     Raises:
         ValueError: `text` is not a square matrix of at least two nodes, contains values that are
-            not times, or is ambiguous. The message names the line.
+            not times, or is ambiguous. If one line is at fault, the message names that line.
 
     >>> read_table("paris;london\n0;10,5\n10,5;-1")
     (((0.0, 10.5), (10.5, nan)), ('paris', 'london'))
@@ -112,9 +112,9 @@ def _time(value: float, line: int) -> float | None:
 def _read_filled(lines: Sequence[tuple[int, str]]) -> tuple[list[_Row], tuple[str, ...]]:
     """Return the rows and names of a delimited table, skipping empty rows if necessary.
 
-    Spreadsheets write rows that contain only separators below a table. An empty row may also
-    represent a node without measurements, so empty rows are skipped only if parsing fails with them
-    included.
+    Below a table, spreadsheets may write empty rows, which contain only separators. An empty row
+    may also represent a node without measurements, so empty rows are skipped only if parsing fails
+    with them included.
     """
     filled = [(number, line) for number, line in lines if line.strip(",;\t ")]
     try:

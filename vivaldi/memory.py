@@ -1,10 +1,10 @@
 """The state that a node persists across restarts: its coordinate and recent round trip times.
 
-Serf stopped writing coordinates into its snapshot (serf #489), because a bad coordinate survived
-every restart. Three rules keep a bad coordinate from persisting here. Every field of a restored
-coordinate must be within its valid range. The coordinate's error estimate is raised to at least
-`ERROR_RESTORED_MIN`, so that new samples can correct the coordinate. The error estimate also grows
-with the age of the saved state.
+Serf stopped writing coordinates into its snapshot, because a bad coordinate survived
+every restart. In this package, three rules keep a bad coordinate from persisting. Every field of a
+restored coordinate must be within its valid range. The coordinate's error estimate is raised to at
+least `ERROR_RESTORED_MIN`, so that new samples can correct the coordinate. The error estimate also
+grows with the age of the saved state.
 """
 
 from __future__ import annotations
@@ -100,8 +100,9 @@ def _round_trips(pair: object) -> tuple[str, tuple[float, ...]]:
 def aged(memory: Memory, *, age: float, error_max: float) -> Memory:
     """Return a copy of `memory` that is adjusted for having been saved `age` seconds ago.
 
-    The copy's error estimate is at least `ERROR_RESTORED_MIN`, and grows with `age` up to
-    `error_max`. The round trip times are dropped if `age` exceeds `ROUND_TRIPS_AGE_MAX`.
+    The copy's error estimate is raised to at least `ERROR_RESTORED_MIN`, increased in proportion to
+    `age`, and then capped at `error_max`. The round trip times are dropped if `age` exceeds
+    `ROUND_TRIPS_AGE_MAX`.
 
     Args:
         memory: The exported state.

@@ -3,8 +3,8 @@
 The table holds the last coordinate of each peer. A distance estimate does not indicate whether the
 peer is reachable.
 
-Source: Consul's `?near=` sorting and its order of datacenters; Serf's issues #730 and #761 request
-the remaining features of `Peers`.
+Source: Consul's `?near=` sorting and its order of datacenters. The other features of `Peers` follow
+feature requests in Serf's issue tracker.
 """
 
 from __future__ import annotations
@@ -27,7 +27,8 @@ class Peers:
         space: The name of the space that all coordinates belong to.
         dimensions: Length of the coordinates' vectors.
 
-    Memory: about 200 bytes per peer in addition to its coordinate, until `remove`.
+    Memory: about 200 bytes per peer in addition to its coordinate. A peer stays in the table until
+    `remove` is called.
 
     >>> peers = Peers(dimensions=2)
     >>> peers.put("far", Coordinate((0.3, 0.4)))
@@ -91,7 +92,7 @@ class Peers:
     def rank(
         self, origin: Coordinate, peers: Iterable[str] | None = None
     ) -> list[tuple[str, float]]:
-        """Return peers by estimated round trip time, the nearest first.
+        """Return peers sorted by estimated round trip time, the nearest first.
 
         Args:
             origin: The coordinate from which distances are measured.

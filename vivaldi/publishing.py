@@ -4,8 +4,7 @@ To publish a coordinate means to store it in a service catalog, such as Consul's
 publishing, peers receive the current `Client.coordinate` with each response.
 
 This module owns the coordinate that was last published and the rule that decides whether a change
-is significant. Publishing every update would put too much load on a cluster (consul #5874,
-consul-esm #214).
+is significant. Publishing every update would put too much load on a cluster.
 
 Source: Ledlie (2006), application-level coordinates; the thresholds are Shoal's own.
 """
@@ -21,17 +20,19 @@ class Publisher:
     """Decides when a node's coordinate has changed enough to be stored in a service catalog.
 
     The first coordinate is always published, and so is a coordinate whose space or dimensions
-    differ from the last published coordinate. Other coordinates are published in two cases. In the
-    first case, the coordinate has moved by more than `distance_min`, and also by more than `share`
-    times the norm of the last published coordinate. The movement is the sum of the changes in
-    vector, height and adjustment. The norm approximates the typical distance to other nodes,
-    because the default profile keeps the centroid at the origin. In the second case, the error
-    estimate has changed by more than the sum of 0.05 and half of the last published error estimate.
+    differ from the last published coordinate. Any other coordinate is published in either of two
+    cases. In the first case, the coordinate has moved by more than `distance_min`, and also by more
+    than `share` times the norm of the last published coordinate. The movement is the sum of the
+    changes in vector, height and adjustment. The norm approximates the typical distance to other
+    nodes, because the default profile keeps the centroid at the origin. In the second case, the
+    error estimate has changed by more than the sum of 0.05 and half of the last published error
+    estimate.
 
     Args:
         share: The movement threshold as a fraction of the last published coordinate's distance from
-            the origin (`Coordinate.norm`); > 0. Movement below the threshold is not published, and
-            adds at most this fraction to the error of estimates that use the published coordinate.
+            the origin (`Coordinate.norm`); > 0. Movement below the threshold is not published, so
+            an estimate that uses the published coordinate can be off by up to `share` times that
+            distance.
         distance_min: The distance in seconds that a coordinate must move before the movement is
             published; >= 0. Consul's maintainers suggested 50 microseconds.
 

@@ -5,8 +5,9 @@ resets a coordinate that is no longer finite. The rule keeps Serf's weaknesses t
 in a pool of Serf agents should behave like those agents. `SteadyRule` is more accurate and more
 stable.
 
-Deviation: a filter of size 0 panics in Serf; this rule uses the newest sample. Deviation: the
-filters of at most `Config.peers_max` peers are kept; Serf keeps them until a peer is forgotten.
+Deviation: with a latency filter of size 0, Serf panics, whereas this rule uses the newest sample.
+Deviation: this rule stores the round trip times of at most `Config.peers_max` peers, whereas Serf
+stores each peer's round trip times until that peer is removed.
 
 Source: serf/coordinate, described in the Vivaldi paper (2004), section 2.5, with the height vector
 of section 5.4, the adjustment of Lee et al. and the gravity of Ledlie et al. (2007).
@@ -38,7 +39,7 @@ OVERFLOWN = -9223372036.0 - 0.854775808
 """The most negative Go duration, in seconds."""
 
 blank: Callable[[type[Coordinate]], Coordinate] = object.__new__
-"""Creates a coordinate without `__init__`, which would take a fortieth of an update's time."""
+"""Creates an uninitialised coordinate; calling `__init__` would cost a fortieth of an update."""
 
 
 class SerfRule:
@@ -99,7 +100,7 @@ class SerfRule:
 
         This method is a copy of `_update_any` that is unrolled for eight dimensions; unusual
         samples fall back to `_update_any`. The unrolled code gives bit-identical results in half
-        the time. Each statement assigns at most three variables, because CPython would build a
+        the time. A multiple assignment has at most three expressions, because CPython would build a
         tuple for more.
         """
         own = self.coordinate

@@ -1,24 +1,26 @@
 """The default update rule: accurate, stable, and resistant to false coordinates.
 
-Samples move a *working* coordinate, and peers receive a smoothed *published* coordinate. A sample's
+Samples move a *working* coordinate, and peers receive a *smoothed* coordinate. A sample's
 *residual* is the difference between the measured and the estimated round trip time (RTT). The
 *typical* RTT is the moving average of this node's samples. The rule differs from Serf's rule and
-from the paper in the following ways; `python -m tests.benchmarks.vivaldi_figures` prints the
-measurements that justify them:
+from the Vivaldi paper in the following ways; `python -m tests.benchmarks.vivaldi_figures` prints
+the measurements that justify them:
 
-1. Each step is weighted by the typical RTT divided by the sampled RTT. The weighting reduces
-   relative errors, and favours nearby peers, which are the peers that applications usually select.
+1. Each step is weighted by the typical RTT divided by the sampled RTT, up to `NEAR_MAX`. The
+   weighting reduces relative errors, and favours nearby peers, which are the peers that
+   applications usually select.
 2. Vector and height move together, so that the estimate changes by exactly the spring force
    (the vector-with-height norm of the paper, section 5.4).
 3. A sample gets little or no weight if its residual is many times larger than the local error
    estimate predicts. For this test, the residual is divided by the sum of the sampled and the
-   typical RTT, because samples from nearby peers would otherwise get too little weight. A node with
-   an error of `LOST` or more gives all samples full weight, so that it recovers after false samples
-   or a network change.
+   typical RTT, because samples from nearby peers would otherwise get too little weight. A node
+   whose error estimate is `LOST` or more skips this test, so that the node recovers after false
+   samples or a network change.
 4. A peer's fields are checked for sign and range, and an error below `CLAIM_MIN` is raised to
    `CLAIM_MIN`.
-5. The published coordinate is a moving average of the working coordinate. The average follows the
-   working coordinate more quickly while the error is large or the node has few samples.
+5. The smoothed coordinate is a moving average of the working coordinate. The larger the error
+   estimate, the faster the average follows the working coordinate, up to a limit that falls as the
+   node collects samples.
 6. If rule 3 gives a sample more than half of the full weight, a small fraction of the peer's
    position is subtracted from the local position. This *centring* keeps the centroid of all nodes
    at the origin. There is no other pull towards the origin, because such a pull would shrink
@@ -27,7 +29,7 @@ measurements that justify them:
 Invariants: all fields are finite, errors are within [ERROR_MIN, error_max], heights are within
 [height_min, rtt_max], and the vector is no longer than `REACH` times rtt_max. One sample moves the
 working coordinate by at most position_step times the larger of round trip time and estimate. The
-published coordinate moves only part of the way towards the working coordinate.
+smoothed coordinate moves towards the working coordinate, and never beyond it.
 """
 
 # Comparisons are written out: `min` and `max` are calls, and would slow each update by a fifth.
@@ -96,7 +98,8 @@ TYPICAL_SHARE = 0.1
 REACH = 4.0
 """The maximum length of a vector, in multiples of `rtt_max`.
 
-A peer's longer vector is rejected. If the local vector becomes longer, the coordinate is reset.
+A peer's coordinate with a longer vector is rejected. If the local vector exceeds this length, the
+local coordinate is reset.
 """
 
 FOLLOWED_SAMPLES = 20
@@ -147,10 +150,10 @@ class SteadyRule:
     """Updates one node's coordinate with the default rule.
 
     Samples move an internal (working) coordinate. Peers receive a moving average of the working
-    coordinate (the published coordinate).
+    coordinate (the smoothed coordinate).
 
     Attributes:
-        coordinate: The published coordinate, which is sent to peers.
+        coordinate: The smoothed coordinate, which is sent to peers.
         filters: The recent round trip times of each peer.
     """
 

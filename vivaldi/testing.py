@@ -1,9 +1,9 @@
 """Latency models, a simulation loop and error statistics, to evaluate a coordinate system.
 
-The seed determines every result. A model specifies how long round trips take. `Simulation` lets
-each node of a model sample one random peer per round. The statistics compare estimates with the
-model's true round trip times (the truth). Relative error is |estimate - truth| / truth, over all
-pairs i < j whose truth is greater than zero.
+All results are reproducible from the seeds of the random generators that the caller passes. A model
+specifies how long round trips take. `Simulation` lets each node of a model sample one random peer
+per round. The statistics compare estimates with the model's true round trip times (the truth).
+Relative error is |estimate - truth| / truth, over all pairs i < j whose truth is greater than zero.
 
 >>> from random import Random
 >>> from vivaldi import Client
@@ -138,7 +138,8 @@ class Jittered:
 class Stream:
     """A latency model that replays a time series of round trip time matrices.
 
-    The true round trip time of each link is the link's median over all matrices.
+    After the last matrix, the series starts again. The true round trip time of each link is the
+    link's median over all matrices.
 
     Args:
         slices: Square matrices of equal size, in seconds, with `nan` for unmeasured pairs. A link's
@@ -176,7 +177,7 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
     r"""Return the square matrix of round trips written in `text`, a row per line.
 
     Args:
-        text: The matrix as a string, or as the bytes of a file (UTF-8 or UTF-16, optionally
+        text: The matrix as a string, or as the bytes of a file (UTF-8, UTF-16 or UTF-32, optionally
             compressed with gzip). White space, commas, semicolons or tabs separate the numbers.
             Decimal commas, comments (`#`) and names in the first row and column are supported. A
             missing pair is -1, `nan`, `inf`, `NA` or an empty cell.
@@ -185,8 +186,8 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
             above 3000. The check applies only if `unit` is 0.001.
 
     Raises:
-        ValueError: `text` is not a square matrix of times, or is ambiguous; the message names the
-            line.
+        ValueError: `text` is not a square matrix of times, is ambiguous, or fails the `check_unit`
+            check. If one line is at fault, the message names that line.
 
     >>> parse_matrix("0 25\n25 0").truth(0, 1)
     0.025
@@ -299,9 +300,10 @@ def internet(nodes: int, rng: Random) -> Matrix:
     """Return a latency model that imitates the internet, with nodes on five continents.
 
     Nodes are scattered about 1,000 km around the middle of their continent. A round trip takes 1 ms
-    per 66 km of great-circle distance, which is the delay of light in a fibre that is 1.5 times as
-    long as that distance. The model adds both access links (log-normal, median 2 ms) and a detour
-    of up to 30 %, chosen separately for each pair. Each node's label is the name of its continent.
+    per 66 km of straight-line (chord) distance. That is the round trip time of light in a fibre
+    that is 1.5 times as long as the distance. The model adds both access links (log-normal, median
+    2 ms) and a detour of up to 30 %, chosen separately for each pair. Each node's label is the name
+    of its continent.
     """
     places, access, labels = [], [], []
     weights = [share for *_, share in CONTINENTS]
@@ -340,6 +342,8 @@ def drift(side: float) -> tuple[Matrix, tuple[tuple[float, float], ...]]:
 
 class Simulation:
     """Simulates nodes that each sample one random peer per round, as in Serf's tests.
+
+    A node that randomly picks itself as the peer takes no sample in that round.
 
     Args:
         model: The latency model.

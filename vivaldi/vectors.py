@@ -2,9 +2,9 @@
 
 `math.dist`, `math.hypot` and `sum` round differently from one Python version to the next. These
 functions use only operations that IEEE 754 specifies exactly, so the same samples give
-bit-identical results on every platform and in Serf. In the default profile's hot path, the loops
-are unrolled for the usual eight dimensions. Unrolling halves the time of an update
-(tests/benchmarks/bench_vivaldi.py).
+bit-identical results on every platform. With `Config.serf()`, the results also equal Serf's. In the
+default profile's hot path, the loops are unrolled for the usual eight dimensions. Unrolling halves
+the time of an update (tests/benchmarks/bench_vivaldi.py).
 """
 
 from __future__ import annotations

@@ -65,7 +65,7 @@ class ZookeeperNode(FrontendNode):
         return min((VERSION, *versions))
 
     def is_outnumbered(self, participants: Collection[str]) -> bool:
-        """Return whether a majority of the participants has bootstrapped another cluster.
+        """Return whether a majority of the servers in `participants` belongs to another cluster.
 
         A second cluster can form if servers with empty data directories start while the server that
         has the imported data is down.
@@ -88,7 +88,7 @@ class ZookeeperNode(FrontendNode):
         def assign(raft_id: str, name: str) -> Assignment:
             known = self.machine.servers.get(raft_id)
             if known and known.is_alive and self._version_of(name) < self.tree.version:
-                return Assignment.REMOVED  # the server would skip unknown entries
+                return Assignment.REMOVED  # the server would skip entries of newer formats
             votes = name in members and members[name].votes
             return Assignment.VOTER if votes else Assignment.OBSERVER
 

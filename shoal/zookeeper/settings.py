@@ -105,7 +105,9 @@ class Security:
 
 @frozen(kw_only=True)
 class Settings:
-    """One server's settings. Times are in milliseconds, and a limit of 0 means no limit.
+    """One server's settings.
+
+    Times are in milliseconds. For `per_host`, `per_port` and `outstanding_max`, 0 means no limit.
 
     Attributes:
         directory, log_directory: `dataDir` and `dataLogDir`.
@@ -123,7 +125,8 @@ class Settings:
         packet: The maximum size of a request, in bytes.
         keepalive: Whether client connections use TCP keepalive.
         words: The allowed four-letter commands.
-        number: The server's ID, from the file `myid`.
+        number: The server's ID, from the file `myid`. A standalone server needs no such file: its
+            ID is then the N of its only `server.N` line. Without `server.N` lines, the ID is 0.
         members: The servers of the ensemble, by the N of their `server.N` lines; empty for a
             standalone server.
         listens_everywhere: Whether to listen for peers on all addresses (`quorumListenOnAllIPs`).
@@ -266,8 +269,9 @@ def _data_directory(values: Values) -> Path:
     """Return the absolute path of `dataDir`.
 
     A relative path is resolved against the working directory. Shoal 0.1 resolved the path against
-    the directory of `zoo.cfg`; if that older location contains data, the older location is used
-    instead.
+    the directory of `zoo.cfg`. That older location is used instead if it contains data, or if it
+    contains `myid` and the new location does not exist. If both locations contain data,
+    `ConfigurationError` is raised.
     """
     text = values.text("dataDir")
     if not text:

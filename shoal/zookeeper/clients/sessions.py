@@ -37,7 +37,8 @@ from shoal.zookeeper.state.replica import (
 LOGGER = logging.getLogger("shoal.zookeeper")
 
 #: The minimum and maximum interval between session renewals, in seconds. Within these bounds, the
-#: interval is a quarter of the shortest session timeout.
+#: interval is a quarter of `minSessionTimeout` or of `znode.container.checkIntervalMs`, whichever
+#: is shorter.
 PULSE_MIN, PULSE_MAX = 0.01, 0.5
 
 #: Seconds between two checks of soft quotas.
@@ -92,9 +93,10 @@ class Sessions:
         hosts: The number of connections from each client IP address.
         ports: The number of connections to each port.
         queued: The number of requests that are queued on all connections.
-        past: The combined packet counts and latencies of closed connections.
+        past: The combined packet counts and latencies of closed connections, and the counts that
+            the `crst` command removed from open connections.
         freshness: Decides which reads must wait until a pending write has been applied.
-        writes: The pending write requests.
+        writes: Replicates the clients' write requests.
     """
 
     def __init__(self, node: ZookeeperNode, settings: Settings) -> None:
@@ -139,7 +141,7 @@ class Sessions:
         return total((self.past, *(client.traffic for client in self.clients.values())))
 
     def watchers(self) -> dict[str, list[int]]:
-        """Return the IDs of the sessions on this server that watch each path, by path."""
+        """Map each watched path to the IDs of the sessions on this server that watch it."""
         found: dict[str, list[int]] = {}
         for session, paths in self.copy.zookeeper.watches.by_session().items():
             for path in paths:
@@ -187,7 +189,7 @@ class Sessions:
     async def wait_for_upgrade(self) -> None:
         """Wait until the replicated state has the latest format version that all servers support.
 
-        The wait ends after `UPGRADE_TIMEOUT` seconds, because the upgrade may never happen. Only
+        The wait lasts at most `UPGRADE_TIMEOUT` seconds, because the upgrade may never happen. Only
         the leader starts the upgrade, and the leader may not know which version a failed server
         supports, even if this server knows.
         """
@@ -272,7 +274,7 @@ class Sessions:
                 client.notify(events)
 
     def end(self) -> None:
-        """Close all connections."""
+        """Close every connection that has a session or a handshake in progress."""
         for session in tuple(self.clients):
             self._ended(session)
         self._end_handshakes()
@@ -286,7 +288,8 @@ class Sessions:
     async def live(self) -> None:
         """Periodically renew the sessions of active clients, until cancelled.
 
-        On the leader, also publish the server list, delete expired znodes and check quotas.
+        On the leader, also upgrade the state format, store the server list in `/zookeeper/config`,
+        delete expired znodes and check quotas.
         """
         shortest = min(self._settings.session_min, self._settings.container_interval) / 1000
         pulse = max(PULSE_MIN, min(shortest / 4, PULSE_MAX))

@@ -1,9 +1,11 @@
 """Replicates the write requests of one server's clients.
 
 The writes that all connections submit in one event-loop iteration share a log entry, so the cost of
-forwarding and replicating an entry is divided among them. A new entry is proposed without waiting
-for earlier entries to commit. A connection submits its next write only after the previous write has
-completed, which keeps the requests of each session in order.
+forwarding and replicating an entry is divided among them. Sharing requires state format version 3,
+and `BATCH_MAX` and `BATCH_SIZE_MAX` limit the size of an entry. A new entry is proposed without
+waiting for earlier entries to commit. A connection submits its next `Write` (a run of consecutive
+write requests) only after its previous `Write` has completed, which keeps the requests of each
+session in order.
 """
 
 from __future__ import annotations
@@ -91,7 +93,7 @@ class Writes:
         )
         self._queued: dict[Write, None] = {}
         self._proposals: set[Pending[bytes]] = set()  # the event loop does not keep tasks alive
-        # The zxid, writes and results of each committed entry that the local replica lacks.
+        # The zxid, writes and results of each committed entry that is not yet applied locally.
         self._committed: list[tuple[int, list[Write], Sequence[Results | str]]] = []
 
     def submit(self, write: Write) -> None:

@@ -120,7 +120,9 @@ _SUPPORTED: Final = {
         "the `ensemble` authentication scheme."
     ),
     "audit.enable": (
-        "With `true`, the server logs every write request with its client and its result."
+        "With `true`, the server logs each completed write request with its client and its "
+        "result. A write that times out, or whose client disconnects first, may be applied "
+        "without being logged."
     ),
     "ssl.keyStore.location ssl.keyStore.password ssl.keyStore.passwordPath": (
         "The key store that contains the certificate and private key for `secureClientPort`, in "

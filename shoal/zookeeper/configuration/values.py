@@ -29,7 +29,7 @@ _GRANTING: Final = re.compile(r"zookeeper\.(skipACL|admin\..*|.*\.super(Digest|U
 
 
 class ConfigurationError(CannotStart):
-    """The configuration is invalid; the message names the setting."""
+    """The configuration is invalid; the message names the setting or the file."""
 
 
 def read_properties(text: str) -> dict[str, str]:
@@ -98,7 +98,8 @@ class Values:
         warnings: Warnings about the settings, which the server logs at startup.
 
     Raises:
-        ConfigurationError: A key is unknown, or enables a feature that is not supported.
+        ConfigurationError: A key enables a feature that is not supported, or is unknown. An unknown
+            key with a prefix that plugins use, such as `admin.`, only adds a warning.
     """
 
     def __init__(self, given: Mapping[str, str], folder: Path) -> None:
@@ -132,7 +133,7 @@ class Values:
         return self._supported.get(key, "")
 
     def below(self, prefix: str) -> dict[str, str]:
-        """Return the keys that start with a prefix, and their values."""
+        """Return the supported settings whose keys start with `prefix`, with their values."""
         return {key: value for key, value in self._supported.items() if key.startswith(prefix)}
 
     def words(self, key: str) -> tuple[str, ...]:
@@ -140,7 +141,11 @@ class Values:
         return tuple(self.text(key).replace(",", " ").split())
 
     def number(self, key: str, default: int, *, least: int = -1) -> int:
-        """Return an integer setting of at least `least`; an absent key or -1 gives `default`."""
+        """Return the setting `key` as an integer, or `default` if the key is absent.
+
+        A value below `least` raises `ConfigurationError`. The value -1 gives `default`, unless
+        `least` excludes -1.
+        """
         text = self.text(key)
         value = parse_int(key, text) if text else default
         if value < least:

@@ -175,8 +175,8 @@ def _read_snapshot(data: bytes, zxid: int) -> tuple[Tree, bool]:
         zxids_and_times = [reader.long() for _ in range(4)]
         versions = [reader.int() for _ in range(3)]
         stat = [*zxids_and_times, *versions, reader.long(), reader.long()]
-        # ZooKeeper writes the ACL table first. A node with a newer ACL denies all access until the
-        # log replay supplies that ACL.
+        # ZooKeeper writes the ACL table before the znodes, so a znode may refer to an ACL that the
+        # table lacks. Such a znode denies all access until the log replay supplies its ACL.
         tree.put(path or "/", Znode(content, acls.get(acl, ()), *stat))
     if zlib.adler32(memoryview(data)[: len(data) - reader.remaining]) != reader.long():
         raise NotReadable("the snapshot's checksum does not match")

@@ -81,7 +81,11 @@ async def import_directory(
 
 
 def _warnings(tree: Tree, settings: Settings) -> Iterator[str]:
-    """Yield warnings about znodes above `jute.maxbuffer`, and about unsupported ACL schemes."""
+    """Yield warnings about znodes larger than `jute.maxbuffer`, and about unsupported ACLs.
+
+    Raises:
+        NotReadable: A znode has more than `REQUEST_SIZE_LIMIT` bytes of data.
+    """
     unsupported: dict[str, list[str]] = {}
     for path, node in tree.nodes.items():
         size = len(node.data or b"")

@@ -22,7 +22,7 @@ from shoal.zookeeper.wire.requests import CREATES, OPEN, Acl, Op, read_acl
 
 _ERROR, _CREATE_SESSION, _DELETE_CONTAINER = -1, -10, 20
 
-# The owners of containers and of TTL nodes, which belong to no session.
+# The special `owner` values that mark containers and TTL nodes, which belong to no session.
 _CONTAINER_OWNER: Final = -(1 << 63)
 _TTL_OWNER: Final = -(1 << 56)
 
@@ -90,7 +90,10 @@ class Tree:
             self._ephemerals.setdefault(node.owner, set()).add(path)
 
     def compute_digest(self) -> int:
-        """Return ZooKeeper's digest of the tree: the sum of the CRC-32s of the znodes."""
+        """Return ZooKeeper's digest of the tree.
+
+        The digest is the sum of the CRC-32s of all znodes except the descendants of `/zookeeper`.
+        """
         total = 0
         for path, node in self.nodes.items():
             if not path.startswith("/zookeeper/"):
@@ -175,7 +178,8 @@ class Tree:
             for path in self._ephemerals.pop(transaction.session, ())
             if path in self.nodes and self.nodes[path].owner == transaction.session
         ]
-        # Since 3.6 the transaction lists the nodes, which the snapshot may already lack.
+        # Since ZooKeeper 3.6, the transaction lists the session's ephemeral znodes. The snapshot
+        # may already lack those znodes.
         if fields.remaining not in {0, _DIGEST_SIZE}:
             with suppress(JuteError):
                 paths += fields.vector(fields.text)

@@ -80,7 +80,8 @@ def checked(acl: Acl, identities: Identities, path: str) -> Acl:
     Each entry with the scheme "auth" is replaced by the client's authenticated identities.
 
     Raises:
-        ZookeeperError: The ACL is empty or malformed.
+        ZookeeperError: The ACL is empty or malformed, or has an "auth" entry although the client
+            has no authenticated identity.
     """
     if acl is OPEN:
         return acl
@@ -242,8 +243,9 @@ class Permits:
         changes: The requests.
         allows_ttl: Whether nodes with a time to live may be created.
         is_current: False to replay an entry with the rules of state format version 1. Under those
-            rules, system znodes can be deleted, and later requests in the transaction find a new
-            sequential znode's ACL under the path without the sequence number.
+            rules, system znodes can be deleted. Also, for the later checks in the transaction, a
+            new sequential znode's ACL is recorded under the requested path, which lacks the
+            sequence number.
 
     Attributes:
         aversions: For each checked request, the ACL version of the znode that the request targets.

@@ -46,7 +46,7 @@ class Asker:
     Attributes:
         replica: The replica that serves the request.
         session: The client's session.
-        identities: The client's authenticated identities.
+        identities: The client's `(scheme, ID)` pairs, for ACL checks.
         notify: Sends a watch event to the client.
     """
 

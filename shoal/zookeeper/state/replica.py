@@ -1,16 +1,19 @@
-"""One server's replica of the tree, which runs client requests as log entries are applied.
+"""One server's replica of the znode tree, which runs client requests as log entries are applied.
+
+Requests and snapshots are encoded as follows:
 
     request    its kind and its fields, in msgpack
     snapshot   length of the header (8 bytes), the header in msgpack, the base class's snapshot
 
-All servers must apply an entry identically, also during a rolling upgrade, and an old log must
+All servers must apply an entry identically, even during a rolling upgrade, and an old log must
 replay with the original results. The replicated state therefore has a format version. The version
 starts at 1, and the leader increases it with a `CONFIGURE` entry once every server supports a later
 version.
 
 Version 2 adds the entry type `WRITE`, which replaces `CHANGE`. `WRITE` rejects writes from an old
-connection of a session that has reconnected, protects `/zookeeper`, and allows large nodes. Version
-3 adds `BATCH`, which has the same effect as one `WRITE` for each of several connections.
+connection of a session that has reconnected, rejects the deletion of system znodes such as
+`/zookeeper`, and allows znodes larger than the default `jute.maxbuffer`. Version 3 adds `BATCH`,
+which has the same effect as one `WRITE` for each of several connections.
 """
 
 from __future__ import annotations
@@ -103,7 +106,9 @@ _NO_TTL_NODES: Final = Option.NO_TTL_NODES.value
 class _Writer:
     """The times, client session and options with which a write request is applied.
 
-    `is_current` is false for a log entry that follows the rules of state format version 1.
+    `now` is the log entry's timestamp. `wall` is the proposing server's wall-clock time, for
+    `ctime` and `mtime`. `is_current` is false for a log entry that follows the rules of state
+    format version 1.
     """
 
     now: int
@@ -185,7 +190,8 @@ class ZookeeperReplica(FrontendReplica):
     def _audience(self, event: WatchedEvent) -> Callable[[int], bool] | None:
         """Return a function that tests whether a session may read the node of `event`.
 
-        Return None if every session may read the node.
+        Return None if the node has the default open ACL. The call also updates the stored ACLs if
+        `event` reports a creation or a deletion.
         """
         acl = self.lists.on_event(event)
         if acl is None:
@@ -236,7 +242,8 @@ class ZookeeperReplica(FrontendReplica):
             config = evolve(self.store.config, value_size_max=REQUEST_SIZE_LIMIT)
             self.store.apply(Configure(config), now=now)
         if self.version < 3 <= version:
-            # An earlier release would skip `BATCH` entries in the log, but rejects the snapshot.
+            # A release without version 3 would silently skip `BATCH` entries in the log. Take a
+            # snapshot, which such a release rejects, so that a downgrade fails instead.
             self.is_snapshot_wanted = True
         self.version = max(self.version, version)
         for path in SYSTEM_NODES:

@@ -1,1 +1,5 @@
-"""ZooKeeper's wire protocol: `jute` encodes its types, and `requests` the client requests."""
+"""ZooKeeper's wire protocol.
+
+`jute` encodes and decodes the basic types. `requests` decodes write requests and encodes their
+responses.
+"""

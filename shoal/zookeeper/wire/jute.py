@@ -24,7 +24,7 @@ class JuteError(Exception):
 
 
 class Reader:
-    """Reads values sequentially; each method raises `JuteError` if the data is truncated."""
+    """Reads values sequentially; reading past the end of the data raises `JuteError`."""
 
     __slots__ = ("_at", "_data")
 

@@ -122,7 +122,7 @@ def read_change(op: int, reader: Reader) -> Change:
     """Read a request that changes or checks one node.
 
     Raises:
-        ZookeeperError: The request type is unknown.
+        ZookeeperError: The request type or the create mode is unknown.
         JuteError: The request is truncated.
     """
     if op in CREATES:
