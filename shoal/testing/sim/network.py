@@ -13,6 +13,7 @@ from typing import Any
 from memberlist import Address
 from memberlist.testing import Birth, Cluster
 from raft import Message, SendMessage
+from shoal.testing.sim.heartbeats import HeartbeatFilter
 
 #: Seconds after which TCP retransmits a lost segment.
 RETRANSMISSION = 0.2
@@ -48,6 +49,7 @@ class Network(Cluster):
         #: The names of the hosts that connect to store servers without joining the cluster.
         self.clients: set[str] = set()
         self._usual_latency = self.latency
+        self._filters: dict[tuple[str, str], HeartbeatFilter] = {}  # by sender and receiver
 
     def step(self, end: float) -> bool:
         """Run the next action that is due before `end`, and return True.
@@ -91,7 +93,8 @@ class Network(Cluster):
     def route(self, name: str, output: Any) -> None:
         """Handle one output of the state machine `name`: execute an effect, or report an event."""
         if type(output) is SendMessage:
-            self.send_raft(name, output)
+            # With packet loss, a follower needs every heartbeat to avoid an election.
+            self.send_raft(name, output.message, is_periodic=not self._loss)
         else:
             super().route(name, output)
 
@@ -103,22 +106,26 @@ class Network(Cluster):
 
     # --- connections between the stores
 
-    def send_raft(self, source: str, output: SendMessage) -> None:
-        """Send a Raft message from `source` to the server `output.to`; the message may be lost."""
+    def send_raft(self, source: str, message: Message, *, is_periodic: bool = False) -> None:
+        """Send a Raft message from `source` to the server `message.to`; the message may be lost.
+
+        For `is_periodic`, see `HeartbeatFilter.select`.
+        """
         machine = self.machines[source]
-        known = machine.servers.get(output.to)
+        known = machine.servers.get(message.to)
         to = None if known is None else self.owner(known.name)
         if to is None:
             return
-        arrives = None
-        if not self._faulty or (self.reaches(source, to) and not self.loses()):
-            arrives = self.now + self.lag(source, to)
-            what = output.message.source, machine.cluster, output.message
-            self.at(arrives, self._deliver, to, what)
-        if self.witness is not None:
-            self.tell(
-                source, "sent", to=to, method="receive", args=(output.message,), arrives=arrives
-            )
+        heartbeats = self._filters.get((source, to))
+        if heartbeats is None or heartbeats.store is not machine.store:
+            heartbeats = self._filters[source, to] = HeartbeatFilter(machine.store)
+        for each in heartbeats.select(message, self.now, is_periodic=is_periodic):
+            arrives = None
+            if not self._faulty or (self.reaches(source, to) and not self.loses()):
+                arrives = self.now + self.lag(source, to)
+                self.at(arrives, self._deliver, to, (each.source, machine.cluster, each))
+            if self.witness is not None:
+                self.tell(source, "sent", to=to, method="receive", args=(each,), arrives=arrives)
 
     def owner(self, member: str) -> str | None:
         """Return the name under which the cluster member `member` is registered in this network.

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from attrs import define, evolve
 
 from memberlist import Address
-from raft import EntriesCommitted, Message, SendMessage
+from raft import EntriesCommitted, Message, Persist, SendMessage
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart
 from shoal.member.core import MemberCore
@@ -181,6 +181,11 @@ class SimulatedLogWriter(LogWriter):
     def _make_worker(self) -> Any:
         return Writer(current(), cast("Directory", self._disk))
 
+    def _write_now(self, persists: list[Persist]) -> int | None:
+        """Write without the timing and the error handling that only a real disk needs."""
+        self._synced(0.0)
+        return self._disk.write(persists)
+
     def _report(self, function: Callable[..., None], argument: object) -> None:
         """Call `function` directly, because the simulated log writer has no separate thread."""
         function(argument)
@@ -209,7 +214,7 @@ class SimulatedService(StoreServer):
     def take(self, output: object) -> None:
         """Handle one output of the store; Raft messages are sent over the simulated network."""
         if type(output) is SendMessage:
-            self._network.send_raft(self._machine.name, output)
+            self._network.send_raft(self._machine.name, output.message)
         elif type(output) is not EntriesCommitted:  # the store has applied them
             super().take(output)
 

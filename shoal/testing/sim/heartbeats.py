@@ -1,0 +1,79 @@
+"""Omits the Raft heartbeats that tell a follower nothing that a program could observe.
+
+Heartbeats would be half of a simulation's Raft messages. To Raft, an omitted heartbeat is a lost
+message, so the omission cannot affect safety.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from raft.messages import AppendEntries, Heartbeat, Message, ReadIndexResponse
+from shoal.node.state.replicated_store import ReplicatedStore
+
+
+class HeartbeatFilter:
+    """Selects the messages that one server sends to another server.
+
+    Args:
+        store: The sender's replicated store.
+    """
+
+    __slots__ = ("_appended_at", "_commit", "_notice", "_read_index", "_round_at", "store")
+
+    def __init__(self, store: ReplicatedStore) -> None:
+        self.store = store
+        # When entries, and a heartbeat that needs a response, were last sent.
+        self._appended_at = self._round_at = -inf
+        # The last commit index and the last read index that were sent.
+        self._commit = self._read_index = 0
+        # The last omitted heartbeat that only announced a commit index.
+        self._notice: Heartbeat | None = None
+
+    def select(self, message: Message, now: float, *, is_periodic: bool) -> tuple[Message, ...]:
+        """Return the messages to send in place of `message`.
+
+        `is_periodic` is true if a timer caused the message, and no request waits for the message.
+        """
+        if type(message) is AppendEntries:
+            self._appended_at, self._commit, self._notice = now, message.commit, None
+        elif type(message) is Heartbeat:
+            if not message.round:
+                if self._is_commit_invisible():
+                    self._notice = message
+                    return ()
+            elif is_periodic and self._is_round_redundant(message, now):
+                return ()
+            else:
+                self._round_at = now
+            self._commit, self._notice = message.commit, None
+        elif type(message) is ReadIndexResponse:
+            self._read_index = message.index
+            notice, self._notice = self._notice, None
+            if notice is not None:  # the read waits until the follower has applied the read index
+                self._commit = notice.commit
+                return notice, message
+        return (message,)
+
+    def _is_commit_invisible(self) -> bool:
+        """Return whether no read, watch or object waits for the newly committed entries.
+
+        That is the case if the entries only renew sessions, for example.
+        """
+        raft, replica = self.store.raft, self.store.replica
+        needed = max(self._read_index, replica.store.revision, raft.configuration_index)
+        has_objects = getattr(replica, "instances", None)
+        return needed <= self._commit and replica.index == raft.commit_index and not has_objects
+
+    def _is_round_redundant(self, heartbeat: Heartbeat, now: float) -> bool:
+        """Return whether acknowledged entries have just reset the follower's election timer.
+
+        One heartbeat per election timeout is always sent, because heartbeats also trigger the
+        retransmission of lost read requests.
+        """
+        raft = self.store.raft
+        return (
+            now < self._appended_at + raft.config.heartbeat_interval
+            and now < self._round_at + raft.config.election_timeout
+            and heartbeat.match == raft.last_index
+        )
