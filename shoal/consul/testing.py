@@ -73,7 +73,7 @@ def server(**settings: Any) -> Iterator[Server]:
 
     Raises:
         TypeError: A setting is unknown.
-        TimeoutError: The server is not ready before the timeout.
+        TimeoutError: The server is not ready within 30 seconds (`PATIENCE`).
     """
     with running(Settings(**(_DEFAULTS | settings))) as started:
         yield started
@@ -87,7 +87,7 @@ def running(settings: Settings) -> Iterator[Server]:
         settings: The agent's settings.
 
     Raises:
-        TimeoutError: The agent is not ready before the timeout.
+        TimeoutError: The agent is not ready within 30 seconds (`PATIENCE`).
     """
     started: Future[Server] = Future()
     ending: Future[tuple[asyncio.AbstractEventLoop, asyncio.Event]] = Future()

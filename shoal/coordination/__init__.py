@@ -3,10 +3,11 @@
 | module | purpose |
 |---|---|
 | `store` | `Store`, the interface that a backend implements |
-| `kv`, `api` | the public methods: keys and watches; locks and the other recipes |
+| `kv` | the public methods for keys and watches |
+| `api` | the public methods that create locks and the other recipes |
 | `session` | sessions, their renewal, and the removal of their keys |
 | `claim` | the wait queue that locks, semaphores, elections and work queues use |
-| `key_lock` | locks that also lock the key with the lock's name, as version 0.1 clients expect |
+| `key_lock` | locks that also lock the store key of the same name, as version 0.1 clients expect |
 | `acquisition` | one acquisition (hold) of a lock, from the request to the release or loss |
 | `lock`, `election`, `queue`, `barrier`, `registration`, `view`, `watch` | the public objects |
 | `counter` | increments by compare-and-swap |

@@ -38,8 +38,9 @@ MONITOR_DELAY: Final = 0.1
 class Deadline:
     """The timeout of a call that acquires a lock, permit or job, or that waits at a barrier.
 
-    The first attempt may take at least `FIRST_ATTEMPT` seconds, even if `timeout` is shorter.
-    `timeout` itself applies once the caller has to wait for another client; see `start_waiting`.
+    For the first attempt, a timeout shorter than `FIRST_ATTEMPT` seconds is extended to that time.
+    The original timeout applies once the caller has to wait for another client; see
+    `start_waiting`.
 
     If the timeout is 0, only the client's request timeout limits the first attempt.
 
@@ -116,7 +117,7 @@ class Resource:
         return Acquisition(self, owner, is_block=is_block)
 
     def add(self, acquisition: Acquisition) -> None:
-        """Add an acquisition that has been granted to this object's active holds."""
+        """Record a granted acquisition as one of this object's active holds."""
         if self._is_exclusive:  # discard this owner's earlier holds that were lost
             for each in tuple(self._holds):
                 if each.owner == acquisition.owner and not each.is_block and not each.is_held:

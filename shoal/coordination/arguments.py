@@ -52,7 +52,7 @@ def check_timeout(timeout: float | None) -> float | None:
 
 
 def check_deletion(prefix: str | None, *, everything: bool) -> bool:
-    """Return whether the arguments of `delete_all` select every key."""
+    """Validate the arguments of `delete_all`, and return whether they select every key."""
     if everything:
         if prefix:
             raise ValueError("pass either a prefix or everything=True")

@@ -118,7 +118,7 @@ class _Party(Ticket):
         """Return the transaction that removes this party from the barrier.
 
         The transaction's first operation reads the key that opens the barrier (the gate), so that
-        the result shows whether the party was admitted in the meantime.
+        the result shows whether the party was admitted just before it left.
         """
         gate = self._gate
         # A party that withdraws rewrites the gate, so that a concurrent attempt to open the gate
@@ -151,8 +151,8 @@ class Barrier(PublicObject):
     async def wait(self, timeout: float | None = None) -> None:
         """Wait until `parties` callers are waiting, including this one.
 
-        A caller that times out, is cancelled or dies is no longer counted. The other callers
-        continue to wait.
+        A caller that times out or is cancelled is no longer counted. A caller that dies is counted
+        until the barrier's `ttl` expires. The other callers continue to wait.
 
         Raises:
             TimeoutError: Too few parties arrived within `timeout` seconds.
@@ -185,7 +185,7 @@ class Barrier(PublicObject):
 
 
 async def sweep_barriers(store: Store) -> None:
-    """Delete the leftover `passed` key of each barrier whose last party has died.
+    """Delete the leftover gate (the `passed` key) of each barrier whose last party has died.
 
     The store must support hidden keys, which are keys that begin with a NUL character.
     """

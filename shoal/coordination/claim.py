@@ -1,13 +1,14 @@
 """The wait queue (line) on which locks, semaphores, elections and work queues are built.
 
 Each contender writes one ticket, a key that its session owns. Tickets are served in the order of
-their creation. A contender watches only the ticket that blocks it, so a release wakes only the next
-contenders. No ticket can be inserted before an existing ticket. A contender may therefore proceed
-as soon as a read shows no earlier ticket, even if the read is stale.
+their creation. A contender normally watches only the ticket that blocks it, so a release wakes only
+the next contenders. The first waiter of a semaphore watches the tickets of all holders. No ticket
+can be inserted before an existing ticket. A contender may therefore proceed as soon as a read shows
+its own ticket and no earlier ticket that blocks it, even if the read is stale.
 
 If the backend provides a `DeletionLog`, the contenders in a short queue watch the deletions of all
-tickets in the queue, instead of watching one ticket each. Those deletions prove that no earlier
-ticket remains and that the contender's own ticket still exists, so the contender proceeds without a
+tickets in the queue, instead of watching one ticket each. Once the log shows that all earlier
+tickets were deleted and that the contender's own ticket was not, the contender proceeds without a
 read.
 
 Source: the lock recipes of ZooKeeper and of etcd's `concurrency` package.
@@ -120,7 +121,7 @@ class Ticket:
         return Txn((Check(self.key),), (Delete(self.key),))
 
     async def release(self) -> bool | None:
-        """Delete the ticket's key, and remove the ticket from its session's users.
+        """Delete the ticket's key, and record that the ticket no longer uses its session.
 
         Return whether the condition of `cleanup` was true, which means that the ticket or its lock
         had not been lost. Return None if the key was never written or the outcome is unknown.
@@ -154,14 +155,14 @@ class Claim(Ticket):
         session: A session from the session pool. `release` returns the session to the pool.
         prefix: The key prefix of the wait queue's tickets.
         value: The ticket's value.
-        permits: The limit of a semaphore; None for a lock.
+        permits: The number of permits of a semaphore; None for any other resource.
         is_shared: Whether the ticket is for a shared lock. A shared ticket waits only for earlier
             exclusive tickets.
 
     Attributes:
         fencing: The fencing token, which is set when the hold is granted.
-        held: The last known entry of the key whose loss ends the hold. The key is the ticket,
-            unless a subclass uses another key.
+        held: The entry of the key whose loss ends the hold, as seen during the acquisition. The key
+            is the ticket, unless a subclass uses another key.
         has_succeeded: Whether the holder finished its work without an error.
         holder: The name of the client that held the lock when this contender arrived, if known.
     """
@@ -231,7 +232,10 @@ class Claim(Ticket):
         return expect(written, PutOk).entry, expect(line, RangeOk).entries[1:]
 
     async def _take(self, on_wait: OnWait) -> bool:
-        """Finish the acquisition once no earlier contender blocks this one; return success."""
+        """Finish the acquisition once no earlier contender blocks this one.
+
+        Return whether the resource was acquired.
+        """
         del on_wait
         return True
 
@@ -293,9 +297,9 @@ class Claim(Ticket):
     ) -> int | None:
         """Wait for a change to `selection` after the revision `after` that satisfies `matches`.
 
-        Return the change's revision, or None after `self.recheck` seconds, when the caller must
-        read the keys again. While the watch's server is known to be in contact with the leader, the
-        wait is extended, up to `RECHECK_MAX` seconds in total.
+        Return the change's revision. Return None if no such change arrives within `self.recheck`
+        seconds; the caller must then read the keys again. While the watch's server is known to be
+        in contact with the leader, the wait is extended, up to `RECHECK_MAX` seconds in total.
         """
         loop, store = asyncio.get_running_loop(), self.store
         if self.recheck >= RECHECK_MAX or not store.has_current_watches:

@@ -3,8 +3,8 @@
 Each attempt is an ordinary transaction that any store can apply. The transaction also contains a
 second condition, which is always true and whose operand encodes the amount to add. A Shoal leader
 recognises an increment by that second condition. The leader predicts the counter's value after the
-preceding log entries, and rewrites the attempt to expect that value. Concurrent attempts therefore
-do not conflict.
+preceding log entries, and rewrites the attempt to expect that value. On a Shoal store,
+concurrent attempts therefore do not conflict.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from shoal.coordination.store import Store, expect
 #: the operand is the amount to add.
 MARK: Final = "shoal increment by "
 
-#: The initial and the maximum upper bound, in seconds, of the random delay before a failed
-#: compare-and-swap is retried.
+#: The base and the maximum, in seconds, of the exponential backoff after a failed compare-and-swap.
+#: The delay is a random time up to the current backoff. The first retry has no delay.
 _BACKOFF: Final = (0.002, 0.25)
 
 _NUMBER: Final = re.compile(rb"\s*[-+]?[0-9]{1,19}\s*")

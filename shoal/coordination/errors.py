@@ -38,13 +38,18 @@ class StoreRefused(Refused):
 
 
 class Conflict(StoreRefused):
-    """Another client has changed the key since it was read. Read the key again before you retry."""
+    """A conditional write failed, because the key does not have the expected revision or version.
+
+    Typically, another client has changed the key since it was read. Read the key again before you
+    retry.
+    """
 
 
 class ResponseTooLarge(ShoalError):
-    """The transaction was applied, but its response is too large to return.
+    """The request was executed, but its response is too large to return.
 
-    Do not retry the transaction.
+    The request is a write, such as a transaction, or a method call on a replicated object. Do not
+    retry the request.
     """
 
 

@@ -3,9 +3,10 @@
 A contender enters the lock's wait queue, and also applies the store's `Lock` command to the key
 that has the lock's name. Locking that key prevents version 0.1 clients from acquiring the lock.
 
-Version 0.1 clients do not use the wait queue, and lock the key whenever it is free. The contender
-at the front of the queue must therefore lock the key before it holds the lock. If the queue is
-empty, a single write enters the queue and locks the key.
+Version 0.1 clients do not use the wait queue, and lock the key whenever it is free. Being at the
+front of the queue is therefore not enough: a contender holds the lock only once the key is locked
+for it. If the queue is empty, a contender for an exclusive lock normally enters the queue and locks
+the key in a single write.
 
 If the holder knows the next exclusive waiter, the transaction that releases the lock also locks the
 key for that waiter. With this handoff, passing on the lock takes one write instead of two.
@@ -14,10 +15,10 @@ Only one session can lock a key. The holders of a shared lock therefore lock the
 session, called the group session. Every holder renews the group session. The last holder to leave
 unlocks the key.
 
-A key that was created only for locking is deleted when the lock is released. The holder's session
-cannot own that key, because the session's expiry would also delete a value that the holder has
-stored there. Instead, a marker key under the prefix `_CREATED` stores the locked key's name, and
-`sweep_lock_keys` deletes the locked key after its holder dies.
+A key that was created only for locking is deleted when the lock is released, unless a client has
+since written a value to the key. The holder's session cannot own that key, because the session's
+expiry would also delete such a value. Instead, a marker key under the prefix `_CREATED` stores the
+locked key's name, and `sweep_lock_keys` deletes the locked key after its holder dies.
 """
 
 from __future__ import annotations
@@ -115,7 +116,9 @@ class _KeyLock(Claim):
         )
 
     def _unlock(self, is_disposable: Check, restore: Operation | None = None) -> tuple[Txn, Delete]:
-        """Return the operations that unlock the key, and delete it if `is_disposable` is true.
+        """Return the operations that unlock the key, and delete the key's marker.
+
+        If the condition `is_disposable` is true, the operations also delete the key itself.
 
         The caller must check that the session `_locker` has locked the key.
         """
@@ -392,8 +395,8 @@ async def sweep_lock_keys(store: Store) -> bool:
     """Delete the keys that were created only for locking and whose lock holders have died.
 
     Return True if every such key still has contenders in its wait queue, so that there was nothing
-    to delete. Otherwise return False, because a key may remain if a client has locked the key
-    without using the wait queue.
+    to delete. Otherwise return False, so that the caller sweeps again later: a key is not deleted
+    while a client that does not use the wait queue has locked the key.
     """
     markers, _ = await store.select(Range(_CREATED), stale=True)
     if not markers:

@@ -32,10 +32,12 @@ from shoal.parsing.durations import milliseconds
 class KeyValueAPI:
     """The methods that read, write and watch the keys of a replicated store.
 
-    A call is sent to the leader automatically, and waits while there is no leader. Only a stale
-    read needs no leader. A write is applied at most once. A write raises `StoreRefused` if the
-    store rejects it. If no response arrives in time, a write raises `OutcomeUnknown` if it may have
-    been applied, and `NoAnswer` otherwise. A call can be cancelled at any time.
+    A call is sent to the leader automatically. While there is no leader, the call waits, up to the
+    request timeout. A stale read needs no leader. A write is applied at most once. If the store
+    rejects a write, the method raises `StoreRefused`, except that `execute` returns the `Refusal`.
+    If no response arrives in time, a write raises `OutcomeUnknown` if it may have been applied, and
+    `NoAnswer` otherwise. A call can be cancelled at any time, but a cancelled write may still be
+    applied.
     """
 
     if TYPE_CHECKING:

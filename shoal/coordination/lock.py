@@ -30,9 +30,11 @@ class HoldState(PublicObject):
 
     @property
     def fencing(self) -> int:
-        """The fencing token, which is greater for each later holder; 0 if the hold is lost.
+        """The fencing token, which is greater for each later holder.
 
-        The protected resource should reject any token below the highest token that it has seen.
+        The value is 0 while the hold is lost and not yet released. If there is only one holder at a
+        time, the protected resource should reject any token below the highest token that it has
+        seen.
         """
         return self._acquisition.fencing
 
@@ -161,7 +163,11 @@ class Lock(Acquirable[Hold]):
 
     @property
     def fencing(self) -> int:
-        """The fencing token of the hold; 0 if the lock was never acquired or was lost."""
+        """The fencing token of the current hold, or of the last hold after its release.
+
+        The value is 0 if the lock was never acquired, and while a hold is lost and not yet
+        released.
+        """
         acquisition = self._resource.current(_current_task())
         return 0 if acquisition is None else acquisition.fencing
 

@@ -1,4 +1,4 @@
-"""A key that exists in the store for as long as the process that registered it is alive."""
+"""A key that exists in the store until its `with` block exits or its process dies."""
 
 from __future__ import annotations
 
@@ -156,8 +156,8 @@ class Registration(PublicObject):
     def is_registered(self) -> bool:
         """Whether the key is currently registered for this process.
 
-        The property is false while the key is missing, or may have expired because the store is
-        unreachable.
+        The property is false while the key is missing or belongs to another process. The property
+        is also false if the store has been unreachable for so long that the key may have expired.
         """
         keeper = self._keepers.get(None)
         return keeper is not None and keeper.is_registered

@@ -4,16 +4,18 @@ The client measures a session's TTL from the send time of the last renewal that 
 acknowledged. The client therefore treats the session as expired before the store can grant the
 session's locks to another client.
 
-A client's locks and registrations with the same TTL share one session, which stays open briefly
-after its last use. An uncontended lock therefore costs one write to acquire and one write to
-release. A lock or registration that uses a session is called a user. The session may outlive a
-user, so each user's keys must be deleted explicitly; see `Session.release`.
+A client's locks and registrations with the same TTL normally share one session, which stays open
+briefly after its last use. While the session is open, an uncontended exclusive lock normally costs
+one write to acquire and one write to release. A lock or registration that uses a session is called
+a user. The session may outlive a user, so each user's keys must be deleted explicitly; see
+`Session.release`.
 
 If all users of a session are still waiting to acquire a lock, the session is renewed half as often.
-A waiter holds nothing, so the client does not give up the session as soon as the TTL has passed on
-the client's clock. A waiter keeps its position in the wait queue for as long as the session exists
-in the store. The store's clock stops while the cluster has no leader. A session that has only
-waiters can therefore survive a Raft election that takes longer than the session's TTL.
+A waiter holds nothing, so the client tries to renew such a session for another `WAITING_GRACE`
+seconds after the TTL has passed on the client's clock. A waiter keeps its position in the wait
+queue for as long as the session exists in the store. The store's clock stops while the cluster has
+no leader. A session that has only waiters can therefore survive a Raft election that takes longer
+than the session's TTL.
 """
 
 from __future__ import annotations
@@ -64,7 +66,11 @@ _T = TypeVar("_T")
 
 
 def boot_time() -> float:
-    """Return the time in seconds on a monotonic clock that also runs during a system suspend."""
+    """Return the time in seconds on a monotonic clock that also runs during a system suspend.
+
+    On a platform without `CLOCK_BOOTTIME`, the ordinary monotonic clock is used, which may stop
+    during a suspend.
+    """
     return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
 
 
@@ -295,7 +301,7 @@ class SessionPool:
         self._active: dict[Session, None] = {}  # sessions with a renewal task, in a stable order
 
     def create(self, ttl: float) -> Session:
-        """Return a new, unopened session that `borrow` never returns to another caller."""
+        """Return a new, unopened session, without adding it to those that `borrow` shares."""
         return Session(self._store, ttl, self._active)
 
     async def borrow(self, ttl: float) -> Session:

@@ -1,7 +1,8 @@
 """`Store`: the interface between the public API and a backend.
 
 A backend implements reads, writes, watches and sessions. The interface uses the commands and
-results of `kvstore`. The recipes use only the subset that etcd also supports:
+results of `kvstore`. Except for the `key_lock` module, the recipes use only the subset that etcd
+also supports:
 
 - `Get`; `Range` with a limit, `keys_only`, sorting by creation and `max_create_revision`; `Count`
 - `Put` with `owner`, `keep_value` and `force`; `Delete`
@@ -252,8 +253,8 @@ class Store(ABC):
     ) -> int | None:
         """Wait for a change to `selection` after the revision `after` that satisfies `matches`.
 
-        Return the change's revision. Return None after `timeout` seconds, or if the store can no
-        longer deliver the changes (`WatchLost`).
+        Return the change's revision. Return None after `timeout` seconds, if no server responds, or
+        if the store can no longer deliver the changes (`WatchLost`).
         """
         position = self.position(after)
         with suppress(TimeoutError, WatchLost):

@@ -1,12 +1,14 @@
 """Operations and conditions for `Node.transact`, with times in seconds.
 
-from shoal import txn
+For example:
 
-moved = await node.transact(
-txn.put("done/17", b"", ttl=3600.0),
-txn.delete("todo/17"),
-when=[txn.exists("todo/17"), txn.holding(hold)],
-)
+    from shoal import txn
+
+    moved = await node.transact(
+        txn.put("done/17", b"", ttl=3600.0),
+        txn.delete("todo/17"),
+        when=[txn.exists("todo/17"), txn.holding(hold)],
+    )
 """
 
 from __future__ import annotations
@@ -89,7 +91,8 @@ def holding(hold: HoldState) -> Check:
 
     `hold` is the object that a lock's `with` statement binds, as in `with lock as hold`.
 
-    A write with this condition is never applied after the next holder has acquired the lock.
+    With an exclusive lock, a write with this condition is never applied after the next holder has
+    acquired the lock.
     """
     if not isinstance(hold, HoldState):
         raise TypeError(

@@ -157,7 +157,7 @@ _RESET: Final = ""
 
 
 class Cache(Mapping[str, _T]):
-    """Base class of the asyncio and blocking `View`: the decoded entries and all plain reads."""
+    """Base class of the asyncio and blocking `View`: stores and reads the decoded entries."""
 
     def __init__(self, store: Store, prefix: str, decode: Callable[[bytes], _T]) -> None:
         self._store = store
@@ -243,7 +243,7 @@ class Cache(Mapping[str, _T]):
 
     @property
     def revision(self) -> int:
-        """The store revision of the last change to the view's keys.
+        """The store revision of the last change to the view's keys, or else of the initial read.
 
         To wait for the next change without missing any, read `revision` before you read the data,
         and then pass that revision to `changed`.
@@ -254,10 +254,10 @@ class Cache(Mapping[str, _T]):
 
     @property
     def is_current(self) -> bool:
-        """Whether the view has every write that was acknowledged 5 seconds ago or earlier.
+        """Whether the view is known to have every write acknowledged 5 seconds ago or earlier.
 
-        During an outage and after the `with` block, the view retains its last contents and this
-        property is false.
+        The property becomes false within 5 seconds of the start of an outage, and when the `with`
+        block exits. In both cases, the view retains its last contents.
         """
         return self._follower is not None and self._follower.is_current
 

@@ -33,7 +33,7 @@ class Job:
     Attributes:
         source: The template's file.
         target: The file to write; None to print the text.
-        command: A command to run after each change; "" for none.
+        command: A shell command to run after each write of `target`; "" for none.
     """
 
     source: Path

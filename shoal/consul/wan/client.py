@@ -1,9 +1,9 @@
 """A client agent's access to other datacenters, relayed by the servers of the local datacenter.
 
-The client agent opens its Raft client session, which deduplicates retried writes, in the remote
-datacenter. The local server only forwards messages. A write is therefore executed at most once,
-even if the agent retries after a lost message. Servers discover each other through the WAN pool;
-see `pool`.
+The local server only forwards messages. The client agent itself opens a Raft client session in the
+remote datacenter, and the remote servers use that session to deduplicate retried writes. A write is
+therefore executed at most once, even if the agent retries after a lost message. Servers discover
+each other through the WAN pool; see `pool`.
 """
 
 from __future__ import annotations
@@ -73,7 +73,8 @@ class WanClient:
         """Fire an event in another datacenter.
 
         Raises:
-            Refused: The event is too large, or no server was reached.
+            Refused: The event is too large, `token` lacks permission for the event, or no server
+                was reached.
         """
         try:
             answer = await self.pass_on("tell", token, datacenter, event)

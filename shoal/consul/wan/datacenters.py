@@ -80,7 +80,7 @@ class Datacenters:
         self._links = {settings.datacenter: link, "": link}
 
     async def names(self) -> list[str]:
-        """Return the names of all datacenters, the local one first, then by distance."""
+        """Return the names of the local datacenter and of the reachable ones, nearest first."""
         if self._pool is None:
             return [self._settings.datacenter]
         await self._pool.refresh()
@@ -117,7 +117,8 @@ class Datacenters:
         """Join the WAN gossip pool through the server at `address`.
 
         Raises:
-            ConsulError: The other server is unreachable, or this agent is not a server.
+            ConsulError: The other server is unreachable, this agent is not a server, or WAN gossip
+                is disabled.
         """
         if not isinstance(self._pool, WanPool):
             raise ConsulError(500, "WAN join is only possible from a server")
@@ -138,6 +139,9 @@ class Datacenters:
 
     async def fire(self, token: str, name: str, event: str, payload: bytes) -> None:
         """Fire the user event named `event` in the remote datacenter `name`.
+
+        On a client agent, the relaying server checks the permission of the ACL token `token`. On a
+        server, this method ignores `token`, so the caller must check the permission.
 
         Raises:
             ConsulError: The event is too large, the token lacks permission, or no server was

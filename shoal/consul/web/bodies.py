@@ -38,7 +38,8 @@ class Bodies:
         received so far.
 
         Raises:
-            ConsulError: Reading the body timed out.
+            ConsulError: Reading the body timed out, or was aborted because the incomplete bodies
+                together exceeded their maximum size.
         """
         parts, size, began = [], 0, asyncio.get_running_loop().time()
         time = asyncio.timeout_at(began + TIME)

@@ -22,8 +22,8 @@ _VERSIONS: Final = {
 class ReplaceableContext(ssl.SSLContext):
     """A listener's TLS context that delegates each new connection to the context `current`.
 
-    Reloading the files into one context is not enough, because OpenSSL cannot remove a CA from a
-    context.
+    To reload its certificates, the agent replaces `current`. Loading the new files into the old
+    context would not be enough, because OpenSSL cannot remove a CA from a context.
     """
 
     current: ssl.SSLContext
@@ -37,7 +37,8 @@ def https_context(settings: Settings) -> ssl.SSLContext:
     """Return the TLS context for the HTTPS listener, built from the agent's settings.
 
     Raises:
-        ConfigurationError: A file is missing or invalid, or a cipher suite is unknown.
+        ConfigurationError: A required setting is missing, a certificate or key file is missing or
+            invalid, or the TLS version or a cipher suite is unknown.
     """
     if settings.cert_file is None or settings.key_file is None:
         raise ConfigurationError("HTTPS needs 'cert_file' and 'key_file'")

@@ -3,7 +3,7 @@
 | client behaviour | consequence |
 |---|---|
 | sends no or partial request headers | disconnected after `HEAD_TIME` seconds |
-| has incomplete headers, with over `SILENT_MAX` such clients | disconnected, oldest first |
+| is among over `SILENT_MAX` clients with incomplete headers | the oldest are disconnected |
 | does not finish the TLS handshake | disconnected after `HANDSHAKE_TIME` seconds |
 | is idle between requests | disconnected after 2 minutes, or when file descriptors run low |
 | exceeds `http_max_conns_per_client` connections | the new connection gets status 429 |
@@ -174,7 +174,7 @@ class LimitedServer(web.Server):
         return connection
 
     def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
-        """Count a new connection; send 429 and close it if its IP address exceeds the limit."""
+        """Count a new connection; close it with 429 if its IP address has too many connections."""
         super().connection_made(handler, transport)
         host = self._hosts[handler] = str((transport.get_extra_info("peername") or ("",))[0])
         self._count[host] += 1

@@ -29,7 +29,7 @@ _SPACED: Final = re.compile(
 
 
 class BadQuery(ValueError):
-    """The query string of a request cannot be decoded."""
+    """The query string or the path of a request cannot be decoded."""
 
 
 @frozen(kw_only=True)
@@ -41,8 +41,8 @@ class Reading:
         index: The `X-Consul-Index` of an earlier response. The read blocks until the result's index
             is higher, for at most `wait` seconds. With 0, the read returns immediately.
         wait: The maximum time to wait, in seconds.
-        max_stale: The maximum time in seconds since the server's last leader contact for a stale
-            read; None for no limit.
+        max_stale: For a stale read on a server, the maximum time in seconds since the server's last
+            contact with the leader; None for no limit. After that time, the leader serves the read.
     """
 
     consistency: str = "leader"
@@ -182,7 +182,7 @@ class Request:
         """Parse the query parameters for consistency and blocking, such as `stale` and `index`.
 
         Raises:
-            ConsulError: An option is invalid, or two options conflict.
+            ConsulError: A query parameter is invalid, or two query parameters conflict.
         """
         if not self.options:
             return _PLAIN
@@ -231,8 +231,8 @@ def check_namespace(request: Request) -> None:
     If the namespace were ignored, a request meant for one namespace would apply to all data.
 
     Raises:
-        ConsulError: The request names a namespace, and Consul supports namespaces on the request's
-            path.
+        ConsulError: The request names a namespace, and Consul Enterprise supports namespaces on the
+            request's path.
     """
     if request.headers.get("x-consul-namespace"):
         where = 'header: "X-Consul-Namespace"'
@@ -286,7 +286,7 @@ def unescape(text: str) -> str:
     """Decode the escapes of a URL, such as `%20`.
 
     Raises:
-        BadQuery: An escape sequence is invalid.
+        BadQuery: An escape sequence is invalid, or the decoded bytes are not valid UTF-8.
     """
     if "%" not in text:
         return text

@@ -17,8 +17,8 @@ from shoal.consul.state.reader import Shown
 JSON: Final = "application/json"
 PLAIN: Final = "text/plain; charset=utf-8"
 
-#: The number of records that are encoded as JSON in one event-loop iteration, which takes less than
-#: a millisecond.
+#: The number of records that are encoded as JSON in one event-loop iteration. Encoding that many
+#: records takes less than a millisecond.
 LONG: Final = 64
 
 

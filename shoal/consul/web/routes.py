@@ -1,6 +1,6 @@
 """The request handlers, by path and method.
 
-An endpoint registers itself by a decorator:
+The `route` decorator registers an endpoint:
 
     @route("GET", "/v1/catalog/nodes")
     @route("GET", "/v1/catalog/node/")          the rest of the path is its argument

@@ -55,7 +55,8 @@ Address: TypeAlias = tuple[str, int]
 
 LOGGER = logging.getLogger("shoal.consul.http")
 
-#: The minimum size of a response to compress, in bytes. Smaller responses are never compressed.
+#: The minimum size of a response body to compress, in bytes. The minimum does not apply to a JSON
+#: body that is streamed while it is encoded.
 _COMPRESS_FROM: Final = 1400
 #: Responses larger than this many bytes are compressed in a separate thread.
 _LARGE: Final = 1 << 18
@@ -203,7 +204,9 @@ class HttpServer:
     def _moved(self, raw: str, path: str, route: str | None) -> str | None:
         """Return the path to redirect to, None if `path` needs no redirect.
 
-        Only literal slashes separate path segments. A percent-encoded slash is part of a name.
+        A path is redirected if it is not normalized, or if it lacks the final slash of a route or
+        of the web UI. `raw`, the path before percent-decoding, determines whether the path is
+        normalized, so a percent-encoded slash in a name does not cause normalization.
         """
         cleaned = None if _clean(raw) is None else _clean(path)
         if cleaned is None and route is None:
@@ -225,7 +228,7 @@ class HttpServer:
     async def _answer(
         self, incoming: web.BaseRequest, path: str, query: str, route: str
     ) -> Response:
-        """Check the method and the options of a request, and pass it to its endpoint."""
+        """Check a request's path, method, client address and query, and call its endpoint."""
         method, methods = incoming.method, ROUTES[route]
         if path.startswith(self._blocked):
             return text_of("Endpoint is blocked by agent configuration", 403)
@@ -357,7 +360,7 @@ def _invite(incoming: web.BaseRequest) -> None:
     Without the response, curl waits for one second before it sends the body.
 
     Raises:
-        ConsulError: The `Expect` header has another value.
+        ConsulError: The `Expect` header has a value other than `100-continue`.
     """
     expected = incoming.headers.get("Expect", "")
     if expected and expected.lower() != "100-continue":
@@ -367,7 +370,10 @@ def _invite(incoming: web.BaseRequest) -> None:
 
 
 def _checked(request: Request, answer: Response) -> Response:
-    """Return `answer`, or a 403 response if `answer` has data and no permission was checked."""
+    """Return `answer`, or a 403 response if `answer` has data and no permission was checked.
+
+    Error responses and the responses of public routes are always returned unchanged.
+    """
     is_empty = answer.stream is None and not answer.body and not answer.value
     if (
         request.checks.were_made

@@ -46,7 +46,7 @@ class Freezable:
     def thaw(self, now: float) -> None:
         """Unfreeze the state machine: fire overdue timers, then process the queued inputs.
 
-        A real process that resumes handles both in the same order.
+        A real process that resumes also handles its timers before its queued inputs.
         """
         self.is_frozen = False
         self.machine.handle_timeout(now)

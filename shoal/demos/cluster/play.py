@@ -30,7 +30,7 @@ class Options:
     Attributes:
         members: The number of members to run.
         join: Addresses of members of an existing pool.
-        pool: The protocol of that pool: `serf`, or plain `memberlist`.
+        pool: The protocol of the pool to join: `serf`, or plain `memberlist`.
         key: The encryption key for all traffic; None disables encryption.
         bind: The local host and the first port; port 0 selects free ports.
         name: Members are called NAME-1, NAME-2, ...
@@ -178,7 +178,8 @@ class Cluster:
     async def _wait_for_state(self, victim: Member, state: str, *, everybody: bool) -> None:
         """Wait until the other running members see `victim` in `state`.
 
-        If `everybody` is false, wait only until one of those members sees that state.
+        If `everybody` is false, wait only until one of those members sees that state. After 60
+        probe intervals, print a message and stop waiting.
         """
         goals = {"dead": ("dead", "gone")}.get(state, (state,))
 
