@@ -1,19 +1,26 @@
 """SWIM membership with Lifeguard: a sans-I/O state machine in memberlist's wire format.
 
-Every Shoal state machine follows this contract:
+The state machine, `Memberlist`, follows this contract:
 
-1. *Inputs* change state, take `now` as their last positional argument and return None or a handle,
-such as a join's number. *Queries* change nothing. `poll` removes and returns one output. 2. After
-every input, or a batch of inputs, call `poll` until it returns None. Polling late delays outputs
-but never loses them. 3. Then sleep until `next_timeout` and call `handle_timeout`: an early call
-does nothing, and a late call fires each timer once. 4. `now` is in seconds on any monotonic clock;
-if `now` decreases, the highest earlier value is used instead. 5. The same arguments, seed and
-inputs give the same outputs, byte for byte. 6. The driver executes the *effects*, which may fail:
-`SendDatagram`, `OpenStream`, `SendStream` and `CloseStream`, or only `SendMessage` for a member
-without an address. Every other output is an *event* for the application. 7. Input from a peer never
-raises: it is either processed, or dropped with an event and a counter. 8. An invalid call raises
-before any state has changed. 9. Every queue has a named limit in `Config`. 10. After
-`MemberlistLeft` inputs are ignored until `rejoin`.
+1. *Inputs* change state and take `now` as their last positional argument. Most inputs return None
+   or a handle, such as a join's number. Read-only methods and properties have no side effects.
+   `poll` removes and returns one output.
+2. After every input, or a batch of inputs, call `poll` until it returns None. Polling late delays
+   outputs but never loses them.
+3. At the time that `next_timeout` returns, call `handle_timeout`. An early call does nothing, and a
+   late call fires each due timer only once.
+4. `now` is in seconds on any monotonic clock; if `now` decreases, the highest earlier value is used
+   instead.
+5. The same arguments, seed and inputs give the same outputs, byte for byte. With encryption, this
+   rule requires a deterministic `entropy` function, which supplies the nonces.
+6. The driver (the calling code that does the I/O) executes the *effects*, which may fail:
+   `SendDatagram`, `OpenStream`, `SendStream` and `CloseStream`, or only `SendMessage` for a member
+   without an address. Every other output is an *event* for the application.
+7. Input from a peer never raises an exception. Invalid input is dropped and reported in an event.
+8. An invalid call raises an exception before any state has changed.
+9. `Config` limits the queues of broadcasts, pings and streams. The queue of outputs has no limit.
+10. Between `MemberlistLeft` and `rejoin`, network inputs and timeouts are ignored, and calls such
+    as `join` and `broadcast` raise `NotRunning`.
 
 The state machine is not thread-safe, and delivers no outputs by callback. The caller may pass any
 input at any time, even while handling an output.

@@ -156,7 +156,7 @@ def check_address(address: Address) -> Address:
 def check_known(node: Node) -> Node:
     """Validate and return a member record that was saved by an earlier run.
 
-    The record must satisfy the same limits as a record that is received from a peer.
+    The record's name, incarnation, metadata and versions must be within the protocol's limits.
 
     The IP is returned in canonical form, as in `check_address`. A record is checked only once, even
     if it is passed to many state machines.
@@ -201,7 +201,7 @@ def check_transport(own: Node, config: Config, known: Sequence[Node]) -> None:
 def check_time(now: float) -> float:
     """Return `now` if its magnitude is at most `TIME_MAX` seconds; otherwise raise an error.
 
-    A float cannot resolve milliseconds at much larger values.
+    A float that is much larger than `TIME_MAX` does not have millisecond precision.
 
     The check rejects wall-clock milliseconds or nanoseconds that are passed as seconds by mistake.
     """

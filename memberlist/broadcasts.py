@@ -4,7 +4,7 @@ This module decides the order in which broadcasts are sent, replaces a broadcast
 that has the same key, and drops a broadcast at the retransmit limit. The module is independent of
 packets, members and time. `take` costs O(messages returned), regardless of the queue's length. To
 achieve that cost, broadcasts with the same transmit count are grouped into a tier. Within a tier,
-broadcasts of the same size are grouped into a bucket.
+`BroadcastQueue` also groups broadcasts of the same size into a bucket.
 
 Source: SWIM section 4.1 (prefer the least-sent); memberlist `queue.go`.
 """
@@ -15,8 +15,8 @@ import math
 from bisect import bisect_right, insort
 from collections import OrderedDict
 
-#: The number of broadcasts that do not fit in the packet which `OrderedQueue.take` skips, per
-#: transmit count, before it moves on to the next transmit count.
+#: `OrderedQueue.take` skips broadcasts that do not fit in the packet. After this many skips in one
+#: tier, `take` continues with the next tier.
 SKIPPED_MAX = 8
 
 
@@ -269,7 +269,7 @@ class OrderedQueue:
 
     Deviation: memberlist sends the newest first. That order suits membership updates. With that
     order, however, the first application messages of a burst arrive last, and receivers such as
-    Serf reject those messages as too old.
+    Serf may reject those messages as too old.
 
     >>> queue = OrderedQueue()
     >>> _ = queue.add(b"a", number=1), queue.add(b"bb", number=2), queue.add(b"c", number=3)

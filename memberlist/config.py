@@ -1,6 +1,7 @@
 """`Config`, the settings of a cluster member, with their defaults and validation.
 
-Validation happens on construction, so every `Config` is valid.
+A `Config` is validated on construction. `Memberlist` also checks the size limits that depend on the
+member's name.
 
 Source: memberlist `config.go`; the presets are its LAN, WAN and local profiles. Where a paper uses
 a different name, the field's description gives that name.
@@ -71,12 +72,12 @@ class Config:
     Use a preset and override single fields: `Config.lan(probe_interval=2.0, probe_timeout=0.8)`.
 
     Attributes:
-        probe_interval: Interval between probes (the protocol period T' in SWIM). One member is
-            probed in each period.
+        probe_interval: Interval between probes (the protocol period T' in SWIM). At most one probe
+            starts in each period.
         probe_timeout: Time to wait for a direct ack before sending indirect pings through other
             members (helpers). The timeout must be less than `probe_interval`. Unless `slow_helpers`
-            is set, it must be at most half of `probe_interval`, so that indirect acks can arrive
-            within the period.
+            is set, the timeout must be at most half of `probe_interval`, so that indirect acks can
+            arrive within the period.
         slow_helpers: Whether `probe_timeout` may exceed half of `probe_interval`. With such a long
             timeout, little of the period remains for indirect pings, so a lost direct ack leads to
             a suspicion unless a helper responds quickly.
@@ -95,16 +96,18 @@ class Config:
         scale_probe_timeout: Whether the probe timeout and the protocol period are multiplied by the
             local health score plus 1, as in the Lifeguard paper. If False, only the time until a
             whole probe fails is multiplied, as in Go's memberlist.
-        blame_lateness: Whether timeouts count against peers even if `handle_timeout` is called
-            late, for example after this process was paused. If True, a probe that times out during
-            the pause starts a suspicion, as in memberlist, and suspicions expire as usual. If
-            False, such a probe only worsens the local health score, and a suspicion that expired
-            during the pause is extended once by the minimum suspicion timeout.
-        gossip_interval: Interval between gossip rounds while broadcasts are queued; 0 disables
-            gossip.
-        gossip_nodes: Number of members that receive each gossip round; 0 disables gossip.
-        gossip_to_the_dead_time: How long a dead member still receives gossip, and stays in the
-            table.
+        blame_lateness: Whether timeouts count against peers even if `handle_timeout` is called more
+            than `probe_timeout` late, for example after this process was paused. If True, a probe
+            that times out during the pause starts a suspicion, as in memberlist, and suspicions
+            expire as usual. If False, such a probe only worsens the local health score, and a
+            suspicion that expired during the pause is extended once by the minimum suspicion
+            timeout.
+        gossip_interval: Interval between gossip rounds while broadcasts are queued. 0 disables
+            gossip rounds, but broadcasts are still piggybacked on pings and acks.
+        gossip_nodes: Number of members that receive each gossip round; 0 disables gossip rounds.
+        gossip_to_the_dead_time: How long a member that is dead or has left stays in the member
+            table. During this time, gossip rounds may send a dead member the dead message about
+            itself, so that the member can refute the message.
         retransmit_mult: In a cluster of n members, each broadcast is sent `retransmit_mult` x
             ceil(log10(n + 1)) times (lambda in SWIM). A broadcast can exceed this limit in its last
             gossip round, because all receivers of a round get the same packet.
@@ -113,8 +116,9 @@ class Config:
         dead_reclaim_time: After a member has been dead this long, it may rejoin at another address
             immediately. Before that time, the new address is accepted only if a ping to the old
             address gets no response. 0 means that the old address is always pinged first.
-        heal_interval: Interval between attempts to contact remembered dead members and the seeds of
-            earlier joins. These attempts heal a partition that lasts longer than
+        heal_interval: Maximum interval between rounds of attempts to contact remembered dead
+            members and the seeds of earlier joins. Each interval is a random 50 to 100 percent of
+            this value. These attempts heal a partition that lasts longer than
             `gossip_to_the_dead_time`. 0 disables healing.
         remembered_max: Maximum number of dead members that are remembered for healing after their
             removal from the member table.
@@ -124,8 +128,8 @@ class Config:
         datagram_size: Maximum size of an outgoing packet, including all headers.
         message_size: Maximum size of the data in a `SendMessage` effect, which is used only by a
             member that is addressed by name (`address=None`). The size must be at least
-            `datagram_size` plus the size of the member's name plus 3. Larger data is split into
-            several messages.
+            `datagram_size` plus the size of the member's name plus 3. A request or response that
+            exceeds `message_size` is split into several messages.
         protocol_version: The version of the memberlist protocol that this member speaks, 1 to 5.
             Version 1 uses padded encryption (encryption version 0).
         app_versions: The minimum, maximum and current version of the application's protocol; 0 to
@@ -146,23 +150,25 @@ class Config:
         members_max: Maximum number of members in the table, including dead members.
         user_broadcasts_max: Maximum number of queued user broadcasts.
         user_broadcast_share: Fraction of the packets, 0 to 1, in which user broadcasts have
-            priority over queued membership updates. In each packet, the queue without priority
-            fills the remaining space.
+            priority while membership updates are also queued. In each packet, the kind of broadcast
+            that has priority is packed first, and the other kind fills the remaining space.
         streams_max: Maximum number of concurrent inbound streams. The default equals memberlist's
             limit on concurrent push/pulls.
-        outbound_streams_max: Maximum number of concurrent outbound streams; at the limit, `join`
-            and reliable `message` calls raise `QueueFull`.
+        outbound_streams_max: Number of concurrent outbound streams at which `join` and reliable
+            `message` calls raise `QueueFull`. The protocol's own streams, and the streams of a join
+            that has started, can exceed this number.
         requests_remembered_max: Maximum number of received requests (joins, state exchanges and
             reliable messages) that are remembered in order to detect duplicates. The setting
             applies only to a member without an address. Each request is remembered for twice
             `stream_timeout`. At the limit, new requests are dropped.
         pending_pings_max: Maximum number of pings awaiting an ack: the application's pings,
-            indirect pings for other members, and pings that check a member's old address.
+            indirect pings for other members, and pings that check whether a named member is at an
+            address. The periodic probe is sent even at the limit.
         parts_max: Maximum number of messages in one received packet, including nested messages.
         nesting_max: Maximum nesting depth of compound and compressed messages in a packet.
-        packet_decompressed_max: Maximum decompressed size of one packet. The default is the maximum
-            packet size, because senders compress only messages that would also fit in a packet
-            uncompressed.
+        packet_decompressed_max: Maximum decompressed size of one packet. The default is 64 KiB,
+            about the maximum size of a UDP datagram, because senders compress only messages that
+            would also fit in a packet uncompressed.
         streams_buffered_max: Maximum bytes of incomplete messages buffered across all streams.
         frame_size_max: Maximum size of an encrypted or compressed stream frame.
         stream_decompressed_max: Maximum decompressed size of one stream frame.

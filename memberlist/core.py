@@ -24,15 +24,15 @@ class Core:
     Attributes:
         name: This member's name.
         config: The member's configuration.
-        rng: The only source of randomness.
+        rng: The only source of randomness, except for encryption nonces.
         now: The latest time passed to any input, in seconds; it never decreases.
         outputs: The outputs that have not been polled yet, oldest first.
         timers: The deadlines of all parts of the state machine.
         stats: The state machine's counters.
         awareness: The local health score. Change the score with `adjust_health`, which emits
             `HealthChanged`.
-        leaving: Whether `leave` was called. A leaving member does not refute messages that declare
-            it dead.
+        leaving: Whether `leave` was called without a later `rejoin`. A leaving member does not
+            refute messages that declare it dead.
     """
 
     __slots__ = (

@@ -1,8 +1,8 @@
 """The failure detector: sends probes, relays indirect pings, and responds to pings.
 
 This module owns the probe in progress and the pings that await an ack, and decides whether a
-missing response affects the local health score or starts a suspicion. exchange.py performs the
-stream pings that this module requests, and membership.py handles the suspicions.
+missing response affects the local health score, starts a suspicion, or both. `exchange.py` performs
+the stream (TCP) pings that this module requests, and `membership.py` handles the suspicions.
 
 Source: SWIM section 3; Lifeguard (2018), LHA-Probe and Buddy System; memberlist `state.go`.
 """
@@ -51,7 +51,7 @@ _SEQUENCE_MASK = 2**32 - 1
 
 
 def nack_delay(probe_interval: float, probe_timeout: float) -> float:
-    """Return the seconds that the relay of an indirect ping waits for an ack before it nacks.
+    """Return how many seconds a member that relays a ping waits for an ack before sending a nack.
 
     The nack must arrive before the prober's period ends, and the prober has already waited for
     `probe_timeout`. The Lifeguard paper uses 80 % of the timeout (footnote 5), which is too late in
@@ -174,9 +174,11 @@ class FailureDetector:
         self._may_stream_ping = may_stream_ping
         self._waiting: dict[int, _Waiting] = {}
         # Probes whose helpers may still send a nack. A probe stays here from the indirect pings
-        # until `_blame_ourselves` has counted the nacks, which is after the probe has ended.
+        # until it succeeds or its nacks have been counted. The count can happen after the probe has
+        # failed.
         self._nacks: dict[int, Probe] = {}
-        # A random start prevents forged acks from hosts that cannot see the pings.
+        # The first sequence number is random, so that a host that cannot see the pings is unlikely
+        # to guess a number and forge an ack.
         self._sequence = self._before_first = int(core.rng.random() * _SEQUENCE_MASK)
         self._payload = b""
         self.set_address(table.own.address)
@@ -194,7 +196,10 @@ class FailureDetector:
         self._tick_timer = self._core.timers.arm(self._core.now + delay, self._tick)
 
     def stop(self) -> None:
-        """Discard all pending probes and pings. The caller must cancel their timers."""
+        """Discard all pending probes and pings. The caller must cancel their timers.
+
+        Emit `PingFailed` for each pending ping that the application requested.
+        """
         for _, waiting in self._waiting.values():
             if isinstance(waiting, _Manual):
                 self._core.emit(PingFailed(waiting.sequence, waiting.name))
@@ -203,7 +208,7 @@ class FailureDetector:
         self._wanted = None
 
     def set_payload(self, payload: bytes) -> None:
-        """Attach `payload` to this member's acks from now on."""
+        """Attach `payload` to this member's future acks, except relayed acks and TCP acks."""
         self._payload = payload
 
     def set_address(self, address: Address) -> None:
@@ -216,7 +221,8 @@ class FailureDetector:
 
         That member is effectively chosen at random, because members are probed in random order. The
         ack proves that the member is still at its address. If a member were chosen directly from
-        the table, its address might now belong to a different process.
+        the table, its address might now belong to a different process. A later call replaces a
+        `notify` callback that is still waiting.
         """
         self._wanted = notify
 
@@ -255,8 +261,8 @@ class FailureDetector:
         """Handle an ack for a pending ping; ignore an ack whose ping is no longer pending.
 
         Returns:
-            True if this member never used the ack's sequence number. Such an ack was meant for a
-            previous member at this address.
+            True if this member never used the ack's sequence number. Such an ack was probably meant
+            for a previous member at this address.
 
         Raises:
             DecodeError: The ack is malformed.
@@ -296,7 +302,8 @@ class FailureDetector:
     def _send_with_accusation(self, node: Node, message: bytes) -> None:
         """Ping `node` and attach the suspect message about it (Lifeguard's buddy system).
 
-        The attached message lets the suspected member refute the suspicion immediately.
+        The attached message lets the suspected member refute the suspicion immediately. If the two
+        messages do not fit in one packet, only the ping is sent.
         """
         accusation = encode_suspect(node.incarnation, node.name, self._core.name)
         both = encode_compound([message, accusation])
@@ -326,7 +333,7 @@ class FailureDetector:
             interval = core.awareness.scale(interval)
         at = probe.sent_at + interval
         if at <= core.now:
-            # Ticks that the probe overran are skipped, not queued.
+            # If the probe lasted into later periods, no probes are sent for those periods.
             at = core.now + interval - (core.now - probe.sent_at) % interval
         self._tick_timer = core.timers.move(probe.timer, at, self._on_tick)
 
@@ -414,8 +421,8 @@ class FailureDetector:
 
         A helper that runs Go's memberlist sends a nack only after its whole probe timeout. With the
         LAN and WAN presets, such a nack arrives after the probe period has ended. Missing nacks are
-        therefore counted 1.5 probe timeouts after the indirect pings were sent. This delay allows
-        one timeout for the helper's ping, and half a timeout for network latency.
+        therefore counted no earlier than 1.5 probe timeouts after the indirect pings were sent.
+        This delay allows one timeout for the helper's ping, and half a timeout for network latency.
         """
         core = self._core
         if not probe.nacks_expected:
@@ -477,7 +484,10 @@ class FailureDetector:
         self._news.send(relay.requester, encode_ack(relay.asked, b""))
 
     def _send_nack(self, relay: _Relay) -> None:
-        """Send a nack because the target has not responded; a later ack is still relayed."""
+        """Send a nack because the target has not responded.
+
+        A later ack is still relayed if it arrives within `probe_timeout` of the ping.
+        """
         config = self._core.config
         self._news.send(relay.requester, encode_nack(relay.asked))
         rest = config.probe_timeout - nack_delay(config.probe_interval, config.probe_timeout)
@@ -530,7 +540,8 @@ class FailureDetector:
         Args:
             name: The expected member's name.
             address: The address to ping.
-            ended: Called once, with True if a ping was acknowledged and with False otherwise.
+            ended: Called once, with True if a ping was acknowledged and with False if all pings
+                timed out. The callback is not called if `ask` returns False, or after `stop`.
             tries: The number of pings to send before concluding that the member is not there.
         """
         if len(self._waiting) >= self._core.config.pending_pings_max:

@@ -1,7 +1,7 @@
 """Dissemination: gossip rounds, piggybacking, and fair sharing of each packet's space.
 
-This module owns both broadcast queues (membership updates and the application's) and every datagram
-that is sent. The module does not interpret the messages.
+This module owns the queue of membership updates and the queues of application (user) broadcasts.
+Every outgoing datagram passes through this module. The module does not interpret the messages.
 
 Source: SWIM section 4.1; memberlist `state.go` (gossip), `broadcast.go`, `net.go` (rawSendMsg).
 """
@@ -59,7 +59,8 @@ class Dissemination:
         self.message_size_max = self.room - COMPOUND_OVERHEAD - COMPOUND_PART_OVERHEAD
         # The maximum size in bytes of a name that fits in a ping together with the local name.
         self._name_size_max = self.message_size_max - PROBE_SIZE - len(core.name.encode())
-        # A name with this many characters always fits, because a character has at most four bytes.
+        # A name of up to this many characters always fits, because a character has at most four
+        # bytes.
         self.short_name_max = self._name_size_max // 4
         self._membership = BroadcastQueue()
         # The application's queues by priority. Invariant: `_priorities` is in descending order.
@@ -105,7 +106,10 @@ class Dissemination:
     # --- broadcasts --------------------------------------------------------------------------
 
     def announce(self, name: str, message: bytes) -> None:
-        """Gossip a membership message, superseding older messages about the same member."""
+        """Gossip a membership message, superseding older messages about the same member.
+
+        A message that is too large for a packet is dropped and counted as rejected.
+        """
         if len(message) > self.message_size_max:
             self._core.stats.reject("too-large-to-gossip")
             self._membership.discard(name)
@@ -138,7 +142,8 @@ class Dissemination:
 
         Raises:
             PayloadTooLarge: The payload would not fit a packet.
-            QueueFull: The queue is full.
+            QueueFull: `user_broadcasts_max` broadcasts are queued, and the new broadcast would not
+                supersede any of them.
         """
         if len(payload) >= self.message_size_max:  # Allow for the type byte.
             raise PayloadTooLarge(len(payload), self.message_size_max - 1)
@@ -188,8 +193,9 @@ class Dissemination:
     def wake(self) -> None:
         """Start the gossip timer if broadcasts are queued and the table contains another member.
 
-        An idle member has no gossip timer. The first round after an idle period starts at a random
-        offset in the interval, as it would with a continuously running ticker.
+        A member has no gossip timer while it is idle, or if the configuration disables gossip. The
+        first round after an idle period starts at a random offset in the interval, as it would with
+        a continuously running ticker.
         """
         if self._gossip_timer is not None:
             return
@@ -203,7 +209,8 @@ class Dissemination:
     def _gossip(self, _: object) -> None:
         """Run one gossip round: send queued broadcasts to up to `gossip_nodes` random members.
 
-        Schedule another round if broadcasts remain queued.
+        A chosen member that is suspected or dead receives only the suspect or dead message about
+        itself, unless this member is leaving. Schedule another round if broadcasts remain queued.
         """
         config = self._core.config
         leaving = self._core.leaving  # The leave message goes to suspected members too.
@@ -238,8 +245,8 @@ class Dissemination:
 
         The gossip lets the member learn of a suspect or dead message about itself and refute it.
 
-        Suspected members always receive gossip. Dead members receive gossip for
-        `gossip_to_the_dead_time`. Members that have left receive none.
+        A suspected member may always be chosen. A dead member may be chosen for
+        `gossip_to_the_dead_time` seconds. A member that has left is never chosen.
         """
         if node.state is SUSPECT:
             return True

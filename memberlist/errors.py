@@ -1,8 +1,8 @@
 """The exceptions of the `memberlist` package.
 
-If an input method raises an exception, the state machine is unchanged. Only the codec's functions
-raise `DecodeError` to their caller. The state machine converts that error to a `PacketRejected` or
-`StreamRejected` event.
+If an input method raises an exception, the state machine is unchanged. Only the decoding and
+decryption functions in `memberlist.wire` raise `DecodeError` to the application. The state machine
+converts that error to a `PacketRejected` or `StreamRejected` event.
 """
 
 from __future__ import annotations
@@ -64,7 +64,11 @@ class QueueFull(MemberlistError):
 
 
 class KeyringError(MemberlistError):
-    """A keyring operation was rejected because it would leave the keyring unusable."""
+    """A keyring operation is not possible with the installed keys.
+
+    The key to use is not installed, the key to remove is the primary key, or there is no key to
+    encrypt with.
+    """
 
 
 class NotRunning(MemberlistError):

@@ -1,8 +1,8 @@
 """Manages the streams that carry joins, push/pulls, reliable messages and fallback pings.
 
-Each stream carries one exchange. This module owns the open streams and their deadlines, the joins
-in progress, and the periodic push/pull. The driver handles the sockets, streams.py handles the
-encoding, and membership.py merges a peer's state.
+Each stream carries one exchange: a request and at most one response. This module owns the open
+streams and their deadlines, the joins in progress, and the periodic push/pull. The driver handles
+the sockets, streams.py handles the encoding, and membership.py merges a peer's state.
 
 Source: memberlist `net.go` (streams) and `state.go` (push/pull). SWIM has no streams.
 """
@@ -109,7 +109,7 @@ class _Stream:
         purpose: The kind of exchange.
         decoder: Decodes the data from the peer.
         timer: Closes the stream when it times out.
-        opened: Whether the stream is connected.
+        opened: Whether an outbound stream has connected. Always False for an inbound stream.
         heard_at: When the stream was created or last received data.
         join: The join that the stream belongs to; `seed` is the index of its seed in the join.
         name: The name of the recipient, if the stream carries a reliable user message.
@@ -168,8 +168,8 @@ class Exchanges:
             next_answer: Registers a callback that receives the next member to acknowledge a probe.
             contacted: Called after each attempt to contact a seed, with the seed's address and
                 whether the state exchange succeeded.
-            announce: Sends this member's record to a peer. The function is called after that peer's
-                push/pull contained a wrong claim about this member, which this member has refuted.
+            announce: Sends this member's record to a peer. The function is called after this member
+                has refuted a claim about itself in that peer's push/pull response.
         """
         self._core = core
         self._table = table
@@ -235,7 +235,8 @@ class Exchanges:
 
         Members that join concurrently learn of each other only by gossip, which occasionally misses
         a member. Without the early push/pull, the missed member would stay unknown until the next
-        periodic push/pull.
+        periodic push/pull. Nothing is scheduled if periodic push/pulls are disabled or the next one
+        is due sooner.
         """
         config = self._core.config
         if not config.push_pull_interval:
@@ -388,9 +389,9 @@ class Exchanges:
     def accepted(self, source: Address) -> int:
         """Accept an inbound stream and return its number.
 
-        If `streams_max` inbound streams are open, the stream that has been idle longest is evicted.
-        If no stream has been idle for at least `SILENCE_MAX` seconds, the new stream is rejected
-        instead.
+        If `streams_max` inbound streams are open, the inbound stream that has been idle longest is
+        evicted. If that stream has been idle for less than `SILENCE_MAX` seconds, the new stream is
+        rejected instead.
         """
         number = self._next_accepted
         self._next_accepted += 2
@@ -583,7 +584,7 @@ class Exchanges:
     # --- periodic push/pull ------------------------------------------------------------------
 
     def _push_pull_tick(self, _: object) -> None:
-        self._table.settle()  # Deferred from the join, which must be fast.
+        self._table.settle()  # Done here rather than during a join, to keep joins fast.
         self._arm_push_pull(push_pull_scale(self._core.config.push_pull_interval, len(self._table)))
         self.push_pull_next()
 

@@ -40,7 +40,8 @@ class State:
         sequences: The next sequence number of each directory that has a counter.
         sequences_lost: The highest value that `sequences` held for any deleted directory. New
             counters start from this value.
-        quotas: The maximum number of keys and bytes, by prefix.
+        quotas: For each prefix with a quota, the pair (maximum keys, maximum bytes). None means no
+            limit.
         offset: The offset in milliseconds that converts the proposer's time to logical time.
     """
 
@@ -81,7 +82,7 @@ class State:
         ]
 
     def usage(self, prefix: str) -> tuple[int, int]:
-        """Return the number of keys with a prefix, and their size in bytes including values."""
+        """Return (number of keys that start with `prefix`, total bytes of keys and values)."""
         below = [entry for key, entry in self.entries.items() if key.startswith(prefix)]
         return len(below), sum(size_of(entry) for entry in below)
 
@@ -93,7 +94,8 @@ class Past:
     Attributes:
         floor: The oldest revision that can be read.
         revision: The revision of the last change to any key.
-        states: A copy of all entries for each revision, paired with that revision, oldest first.
+        states: One pair (revision, copy of all entries) for each revision that changed a key,
+            oldest first, after the initial empty state at revision 0.
         changes: The revision of every recorded change, with one item for each changed key.
         deletions: The key and the revision of each deletion.
     """

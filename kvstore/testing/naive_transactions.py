@@ -1,4 +1,4 @@
-"""Transactions in `NaiveStore`, which evaluate all conditions before running any operation.
+"""Transactions in `NaiveStore`, which evaluate their `when` checks before any operation runs.
 
 A transaction can contain any operation, so this module also defines `OPERATIONS`, which maps each
 operation type to its implementation.

@@ -157,8 +157,8 @@ def tick(run: Run, command: Tick) -> TickOk:
     ending: list[str] = []
     left = command.limit
     for _, id_ in due:
-        # A session counts as one plus the number of its keys. The first due session ends even if it
-        # exceeds the limit.
+        # Each session uses up 1 + (number of its keys) of `command.limit`. The first due session
+        # ends even if it exceeds that limit.
         left -= 1 + len(state.keys_of(id_))
         if ending and left < 0:
             break

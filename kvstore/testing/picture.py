@@ -4,14 +4,15 @@ The page is self-contained (no scripts, fonts or external resources), and the sa
 produces the same page. The page is ASCII, so it can be written in any encoding.
 
 A part consists of the operations on one key. The page has a timeline for each part that is not
-linearizable (illegal) or whose check did not finish (undecided). A timeline has a row for each
-client and a column for each call or return, so order is preserved and idle time takes no space. A
-timeline shows:
+linearizable (illegal) or whose check did not finish (undecided), up to `PARTS_MAX` parts. A
+timeline has a row for each client and a column for each call or return, so order is preserved and
+idle time takes no space. A timeline shows:
 
 - the operations up to the point at which the search could not continue. The shortest time interval
   that shows the violation is shaded, and the operation that cannot be linearized is red;
 - the longest partial linearizations, one at a time. A line connects the operations in the order in
-  which they may have taken effect, and a list shows the state after each operation.
+  which they may have taken effect, and a list shows the state after each of the last
+  `STEPS_LISTED_MAX` operations.
 
 Linearizable parts are only counted, except that the first part is drawn if all parts are
 linearizable.
@@ -77,12 +78,13 @@ def picture(report: Report, model: Model[Any, Any, Any], *, title: str = "Linear
 
     Args:
         report: The report that `check` returned.
-        model: The model that was passed to `check`. Its descriptions are used as labels.
+        model: The model that was passed to `check`. The page uses the model's `describe_operation`
+            and `describe_state` methods for its labels.
         title: The title of the page.
 
     Returns:
         The page. It shows timelines for at most twenty keys, with at most 200 operations each. If
-        keys or operations are omitted, the page states how many are shown.
+        these limits omit keys or operations, the page states how many are shown.
     """
     parts = [part for part in report.parts if part.verdict is not Verdict.LEGAL]
     parts.sort(key=lambda part: part.verdict is Verdict.UNDECIDED)

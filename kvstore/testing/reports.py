@@ -56,8 +56,8 @@ class Part:
         stuck: For an illegal or undecided part, the operation that the search could not linearize.
             Of the operations that are in none of the `linearizations`, this operation returned
             first.
-        window: For an illegal part, the shortest time interval of the history that shows the
-            violation; otherwise None.
+        window: For an illegal part, a time interval of the history that shows the violation;
+            otherwise None. The interval is the shortest one if `Window.is_shortest` is true.
     """
 
     key: Hashable

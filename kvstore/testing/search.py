@@ -5,12 +5,12 @@ all returned operations are linearized or no option is left. The search can paus
 of steps, so that the searches for many keys can share one step limit. A step is one call to
 `Model.step`. A `Search` handles one part of a history: the operations on one key.
 
-A configuration (the operations linearized so far, and the resulting state) is represented as
-follows:
+A configuration, or search state, consists of the operations linearized so far and the resulting
+model state. The linearized operations are represented as follows:
 - Operations that returned are numbered in return order. `base` is the first such operation that is
   not yet linearized. An operation that was called after `base` returned cannot be linearized next.
   `mask` has a bit for each later operation that is linearized, counted from `base`. The size of
-  `mask` therefore depends on the number of clients, not on the length of the history.
+  `mask` therefore depends on how many operations overlap in time, not on the length of the history.
 - Operations that never returned are numbered in call order. `pending` has a bit for each such
   operation that is linearized.
 
@@ -52,13 +52,14 @@ class Timeline:
     """The order of the calls and returns on one key, and the operations in flight at each return.
 
     Attributes:
-        operations: The operations that returned, in return order, followed by the other operations
-            in call order. In this module, an operation's number is its index in this list.
-        order: For each operation, its index in the original history.
+        operations: The operations that returned, in return order, followed by the operations that
+            never returned, in call order. Pure operations (`Model.is_pure`) that never returned are
+            omitted. In this module, an operation's number is its index in this list.
+        order: For each operation, its index in the sequence that was passed to the constructor.
         returned: The number of operations that returned.
         calls: For each operation, the position of its call among all calls and returns.
         returns: For each operation that returned, the position of its return.
-        pure: For each operation, whether it leaves the state unchanged.
+        pure: For each operation, whether `Model.is_pure` reports that it never changes the state.
         candidates: For each operation that returned, the operations in flight just before its
             return, in call order. The operation itself is included.
         eager: For each operation that returned, its `candidates` that are pure.
@@ -141,9 +142,10 @@ class Search:
         timeline: The calls and returns to search.
         steps: The number of calls to `Model.step` so far.
         legal: Whether the operations are linearizable; None until the search has finished.
-        longest: The longest partial linearizations so far, as indexes into `timeline.operations`.
-            For a linearizable history, the list holds the complete linearization, which may omit
-            operations that never returned.
+        longest: The best partial linearizations so far, as indexes into `timeline.operations`. Of
+            the linearizations that reach `furthest`, the longest are kept. For a linearizable
+            history, the list holds the complete linearization, which may omit operations that never
+            returned.
         furthest: The index in `timeline.operations` of the earliest-returning operation that the
             search has not managed to linearize together with all operations that returned before
             it.
@@ -199,7 +201,7 @@ class Search:
         return self._next_returned() or self._next_pending()
 
     def _legal_pure(self) -> int | None:
-        """Return the number of a read-only operation that can be linearized next, or None."""
+        """Return the number of a pure operation that can be linearized next, or None."""
         base, mask, _, state = self._now
         for number in self.timeline.eager[base]:
             if mask >> (number - base) & 1:
@@ -246,10 +248,11 @@ class Search:
         Each item is a choice: a pair (operation number, resulting search state). The choices are in
         reverse call order.
 
-        All choices are added to `seen` before the search continues from any of them. Once the
-        search has visited a set of such operations, the search skips all supersets of that set that
-        produce the same model state. If the search tried {1}, {1, 2} and {1, 2, 3} before recording
-        {2} and {3}, the search would skip nothing and visit every subset.
+        All choices are added to `seen` before the search continues from any of them. This order
+        matters for pruning. Once the search has visited a set of operations that never returned,
+        the search skips all supersets of that set that produce the same model state. If the search
+        tried {1}, {1, 2} and {1, 2, 3} before recording {2} and {3}, the search would skip nothing
+        and visit every subset.
         """
         timeline = self.timeline
         base, mask, pending, state = self._now
@@ -293,8 +296,9 @@ class Search:
         return True
 
     def _note_longest(self) -> None:
-        """Add the current partial linearization to `longest`, unless a longer one is known.
+        """Add the current partial linearization to `longest`, unless a better one is known.
 
+        A linearization is better if it has a higher `base`, or has the same `base` and is longer.
         `longest` holds at most `LONGEST_KEPT` linearizations.
         """
         here = (self._now[0], len(self._path))

@@ -2,8 +2,8 @@
 
 The generated commands are well-formed. They use a small set of keys, sessions, revisions and
 prefixes (a `World`), so that commands often affect each other. This is the only module of the
-package that needs `hypothesis`, so no other module imports it. Import the module explicitly with
-`from kvstore.testing import strategies`.
+package that needs `hypothesis`, so the package never imports this module. Import the module
+explicitly with `from kvstore.testing import strategies`.
 
 >>> from hypothesis import find
 >>> from kvstore.commands import Lock
@@ -301,7 +301,7 @@ def _checks(world: World) -> SearchStrategy[Check]:
 
 
 def operations(world: World = SMALL) -> SearchStrategy[Operation]:
-    """Return a strategy for the operations of a transaction, nested ones included."""
+    """Return a strategy for one operation of a transaction, which may be a nested `Txn`."""
     return _operations(world, world.depth - 1)
 
 
@@ -432,7 +432,7 @@ def _access(world: World) -> SearchStrategy[Command]:
 
 
 def commands(world: World = SMALL, *, access: bool = False) -> SearchStrategy[Command]:
-    """Return a strategy for commands of every kind.
+    """Return a strategy for reads, writes, transactions, and session and maintenance commands.
 
     Args:
         world: The values that the commands use.

@@ -25,7 +25,7 @@ from kvstore.testing.models import Model
 from kvstore.testing.search import Search, Timeline
 
 # Maximum number of steps in the search for a short window. If the limit is reached, the window
-# starts at the beginning of the history. Most violations lie within a few operations of the
+# starts at the beginning of the history. Most windows begin only a few operations before the
 # operation that cannot be linearized, and take a few hundred steps to find.
 WINDOW_STEPS_MAX: Final = 1_000_000
 
@@ -84,7 +84,7 @@ def _reached(search: Search) -> list[tuple[int, int, Hashable]]:
 
     The system could have been in the state at any time between the two positions.
 
-    Position n is the moment just before the nth call or return.
+    Position n is the moment just before the timeline's nth call or return, counted from 0.
     """
     timeline = search.timeline
     # For each n, the latest call among the first n operations that may have changed the state.

@@ -38,8 +38,8 @@ class WatchCursor:
             `notify`.
         pending: The queued changes, in order. Their sequence numbers are lower than `place`.
         room: The length up to which the dispatcher of changes may append to `pending` directly,
-            instead of calling `notify`. The value is 0 if the watch filters changes or `place` is
-            not None.
+            instead of calling `notify`. The value is 0 if the watch filters changes by kind or
+            revision, or if `place` is not None.
         reported: Whether a batch of events has been polled since the watch's progress timer last
             fired.
         mark: Whether a progress notification is due.
@@ -52,7 +52,8 @@ class WatchCursor:
     room: int = attrs.field(init=False)
     reported: bool = attrs.field(init=False, default=False)
     mark: bool = attrs.field(init=False, default=False)
-    # The revision of the change at `place`, or 0 if that change is the first of its revision.
+    # The revision of the change at `place`. The value may be 0 if that change is the first of its
+    # revision.
     _place_revision: int = attrs.field(init=False)
     _is_plain: bool = attrs.field(init=False)
 
@@ -96,7 +97,7 @@ class WatchCursor:
     def reached(self, history: History, newest: int) -> int:
         """Return the revision up to which the watch has reported all changes.
 
-        If the history has already freed the watch's next change, the result may be 0.
+        If the history has already discarded the watch's next change, the result may be 0.
 
         Args:
             history: The history.
@@ -192,8 +193,8 @@ class WatchCursor:
         if self.spec.coalesce:
             pending[:] = coalesced(pending)
         complete = size = len(pending)
-        # The last revision may continue in changes that this watch has not read yet, even if they
-        # have been compacted.
+        # The last pending revision is incomplete if the next unread change has the same revision.
+        # This rule also applies if the history has already compacted that change.
         while complete and pending[complete - 1][REVISION] == self._place_revision:
             complete -= 1
         count = min(complete, events_max)

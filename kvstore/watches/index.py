@@ -1,11 +1,11 @@
 """An index that finds the exact, prefix and range watches that match a key, without a scan.
 
 A watch on a prefix that ends with the directory separator is found by looking up each parent
-directory of the key. Any other prefix ends in the middle of a name, and is called a partial prefix.
-The index records the lengths of the partial prefixes in each directory, and looks up the changed
-key's prefix of each recorded length. The watches that select every key in a directory are cached
-under the directory's number in the store's directory table. Most changes therefore cost one lookup,
-regardless of the number of watches. Ranges are kept in an interval tree.
+directory of the key. Any other non-empty prefix ends in the middle of a name, and is called a
+partial prefix. The index records the lengths of the partial prefixes in each directory, and looks
+up the changed key's prefix of each recorded length. The watches that select every key in a
+directory are cached under the directory's number in the store's directory table. Most changes
+therefore cost one lookup, regardless of the number of watches. Ranges are kept in an interval tree.
 """
 
 from __future__ import annotations
@@ -43,16 +43,16 @@ class WatchIndex(Generic[WatchT]):
     """An index of watches by the keys that they select.
 
     Args:
-        separator: The character that ends directory names. If it differs from the store's
-            separator, lookups are still correct, but slower.
+        separator: The character that ends directory names. `find` is correct with any separator,
+            but `remember` requires the store's separator.
 
     Attributes:
         remembered: For each directory, the cached watches that select all of its keys. Position n +
-            1 belongs to directory number n, and holds UNKNOWN if nothing is cached. Position 0
-            holds the watches on the empty prefix, for keys without a directory. Call `forget` when
-            directory numbers are reused.
-        has_more: Whether any watch selects only some keys of a directory, so that callers must call
-            `more` in addition to `remember`.
+            1 belongs to directory number n, and holds UNKNOWN if nothing is cached, or None if
+            `remember` returned None. Position 0 holds the watches on the empty prefix, for keys
+            without a directory. Call `forget` when directory numbers are reused.
+        has_more: Whether the index holds any watch on an exact key, a partial prefix or a range. If
+            so, callers must call `more` in addition to `remember`.
     """
 
     def __init__(self, separator: str) -> None:
@@ -127,7 +127,9 @@ class WatchIndex(Generic[WatchT]):
         return found
 
     def remember(self, number: int, directories: Directories) -> Sequence[WatchT] | None:
-        """Return and cache the prefix watches that select every key in a directory.
+        """Return the prefix watches that select every key in a directory.
+
+        The result is cached in `remembered`, subject to the limit `TOGETHER_MAX`.
 
         Args:
             number: The number of the directory.

@@ -86,18 +86,22 @@ class WatchSpec:
             pending event.
         pending_max: Maximum number of events queued in memory (twice as many with `coalesce`); 1 or
             more. Further events are read from the store's change history when the watch is polled.
-        progress_interval: If the watch delivers no batch for this many seconds, the watch sends a
-            "progress" batch with the revision up to which all changes were reported. The value must
-            be positive; None disables progress batches.
+        progress_interval: The interval in seconds between checks for an idle watch. If the watch
+            has no pending events and has delivered none since the previous check, the watch reports
+            a "progress" batch with the revision up to which all changes were reported. The value
+            must be positive; None disables progress batches.
         actor: The accessor ID of the ACL token whose permissions apply to the watch. Events for
             keys that the token may not read are omitted. None is the anonymous token, as in
             `Store.query`. `UNRESTRICTED` may read everything. Omitting the argument also means
-            `UNRESTRICTED`, but is deprecated and emits a warning while access control is enabled.
+            `UNRESTRICTED`, but is deprecated: `Watches.watch` then emits a warning if access
+            control is enabled.
 
     Raises:
         TypeError: A field has the wrong type; the message names the field.
         ValueError: The spec does not have exactly one of `key`, `prefix` and `start`, has `end`
-            without `start`, or has a field with an invalid value.
+            without `start`, or has a field with an invalid value. The error is also raised if
+            `actor` is an accessor ID and the spec selects hidden keys, which start with a NUL
+            character.
     """
 
     key: str | None = None
@@ -210,15 +214,17 @@ class WatchBatch:
     Attributes:
         watch: The watch ID.
         kind: The type of the batch. "events" means that the batch contains changes. "progress"
-            guarantees that every change up to `revision` was reported. "lost" means that events
-            were compacted before they were polled, so the caller must read the watched keys again,
-            at `revision` or later. "closed" means that the watch's ACL token no longer has
-            permission to watch.
+            guarantees that every change up to `revision` was reported. "lost" means that the watch
+            cannot report all changes: events were compacted before they were polled,
+            `Watches.reset` replaced the store, or `from_revision` was ahead of the store and
+            `may_lag` was false. The caller must then read the watched keys again, at `revision` or
+            later. "closed" means that the watch's ACL token no longer has permission to watch.
         revision: The revision up to which the watch has reported all changes. Resume the watch from
             `revision + 1`. In a "lost" batch, this is the oldest revision that can be read.
         events: The events, in the order of the changes. The events of one revision are in the same
             batch, unless `fragment` is set.
-        more: Whether another batch is ready to be polled.
+        more: Whether the caller should poll again, because the watch has queued changes or has not
+            finished reading the history.
         fragment: Whether the last revision has too many events for one batch and continues in the
             next batch.
         final: Whether the watch has ended.

@@ -1,15 +1,17 @@
 """`Watches`, the hub that manages one replica's watches and blocking queries (not replicated).
 
 The caller publishes every applied command to the hub and polls the hub for events. The hub finds
-the watches of the changed keys. The hub has no callbacks and copies no changes, because a watch is
-only a position in the store's change history plus a bounded queue of references to changes. A
-blocking query is also called a wait.
+the watches that select each changed key. The hub has no callbacks and copies no changes, because a
+watch is only a position in the store's change history plus a bounded queue of references to
+changes. A blocking query is also called a wait.
 
 The guarantees are the same as etcd's. Events are delivered in order and without duplicates, and no
-event is skipped unless the history was compacted. A batch holds all events of each of its
+event is skipped unless the watch's options or permissions exclude it. If events were compacted
+before they were polled, the watch ends with a "lost" batch. A batch holds all events of each of its
 revisions. The exception is a revision with too many events, which is split into batches that are
-marked as fragments. A watch can resume from any revision in the history. A progress notification
-guarantees that every change up to its revision has been reported.
+marked as fragments. A watch can resume from any revision after the compaction boundary
+`Store.floor`. A progress notification guarantees that every change up to its revision has been
+reported.
 
 Time comes from the caller's monotonic clock, and is used only for progress notifications and wait
 timeouts.
@@ -113,7 +115,9 @@ class Watches:
     def ready(self) -> tuple[int, ...]:
         """Return the IDs of the watches and blocking queries that have a batch or result to poll.
 
-        The IDs are in the order in which the watches and blocking queries became ready.
+        The IDs are in the order in which the watches and blocking queries became ready. `poll` can
+        still return None for a listed watch, for example if its token may not read any of the
+        changed keys.
         """
         self._distribute()
         return tuple(self._ready)
@@ -221,16 +225,16 @@ class Watches:
             query: The read command to execute when the blocking query completes.
             index: The `index` (a store revision) of an earlier result. The query completes when a
                 selected key has changed at a greater revision. With -1, the query is ready
-                immediately. If the store has not reached the index, the query waits for the store
-                to reach it, as in Consul. A store that was restored from a backup may be far behind
-                the index. In that case, pass a `timeout`, and use the index of the returned result
-                for the next query.
+                immediately. If the store has not reached the index, the query keeps waiting for a
+                change at a greater revision, as in Consul. A store that was restored from a backup
+                may be far behind the index. In that case, pass a `timeout`, and use the index of
+                the returned result for the next query.
             now: The current time, in seconds on the caller's monotonic clock.
             timeout: Seconds after which the query completes even without a change; 0 or more, or
                 None for no timeout.
             actor: The accessor ID of the ACL token whose permissions apply, as in `WatchSpec`. If
-                the token lacks permission, the query is ready immediately and its result is a
-                `Refusal`.
+                the token may not run the query at all, the query is ready immediately and its
+                result is a `Refusal`.
             id: The ID to use, 0 or more; None for the next free ID.
 
         Raises:
@@ -238,7 +242,8 @@ class Watches:
             TooManyWatches: The number of watches and blocking queries has reached `watches_max`.
             TypeError: `query` is not a `Get`, `Range`, `Count` or `Keys` command, or an argument
                 has the wrong type.
-            ValueError: The query's key, prefix or range is invalid, or an argument is out of range.
+            ValueError: The query's key, prefix or range is invalid, an argument is out of range, or
+                `actor` is an accessor ID and the query selects hidden keys.
         """
         spec = selected_by(query)
         check_types(query)
@@ -304,7 +309,8 @@ class Watches:
     def reset(self, store: Store) -> None:
         """Replace the watched store with `store`, for example after restoring a snapshot.
 
-        The next batch of every watch is a "lost" batch, and every blocking query becomes ready.
+        Every blocking query becomes ready. The next batch of every watch is "lost", or "closed" if
+        the watch's token may not watch the new store.
 
         Raises:
             TypeError: `store` is not a Store.
@@ -477,7 +483,8 @@ class Watches:
     def _is_denied(self, wait: Wait) -> bool:
         """Return whether the actor of a blocking query lacks permission to run the query.
 
-        Such a query must not wait for a change, because its timing would reveal the change.
+        Such a query must not wait for a change, because the time at which the query completes would
+        reveal the change to the actor.
         """
         state = self._store.state
         if isinstance(wait.actor, Unrestricted) or not state.guarded:
@@ -498,7 +505,8 @@ class Watches:
     def _readable(self, spec: WatchSpec) -> tuple[Filter, bool]:
         """Return (filter for readable keys, whether `spec.actor` may use the watch).
 
-        The filter is None if the actor may read all keys or may not use the watch.
+        The filter is None if access control is disabled, the actor is unrestricted, or the actor
+        may not use the watch.
         """
         state, actor = self._store.state, spec.actor
         if isinstance(actor, Unrestricted) or not state.guarded:
