@@ -8,10 +8,10 @@ protocol:
   clock. An input that starts a proposal, a read or a membership change returns a handle that
   identifies the request.
 - **`poll()`** returns one output at a time until it returns None. Outputs are I/O requests
-  ("effects") for the driver (`SendMessage`, `Persist`) and events for the application, in the order
-  in which they happened. The time at which the driver polls does not affect correctness. The work
-  of all inputs between two polls is batched. For example, a thousand proposals produce one
-  `Persist`, one message to each follower, and one `EntriesCommitted`.
+  ("effects") for the driver (`SendMessage` and `Persist`) and events for the application, in the
+  order in which they happened. The time at which the driver polls does not affect correctness. The
+  work of all inputs between two polls is batched. For example, a thousand small proposals can
+  produce just one `Persist`, one message to each follower, and one `EntriesCommitted`.
 - **`Persist`** must be written to disk and reported with `persisted(seq, now)`. Outputs that depend
   on the write are withheld until that call, so every returned message may be sent immediately. If
   the driver never calls `persisted`, the server stops making progress, but no data is lost.
@@ -22,9 +22,9 @@ protocol:
   changes.
 - **Behaviour is deterministic**: all randomness comes from the `rng` argument. Pass `Random()` in
   production and a seeded generator in tests.
-- **Every request has an outcome.** A proposal is reported as committed, as lost, or as having an
-  unknown outcome. A read becomes ready or fails. A membership change or a leadership transfer
-  succeeds or fails.
+- **Every request has an outcome.** A proposal or a membership change is reported as committed, as
+  lost, or as having an unknown outcome. A read becomes ready or fails. A leadership transfer
+  succeeds or fails, and only the leader reports that outcome.
 
 Messages are objects; `raft.codec` converts them to bytes and back. `raft.wal` stores the log and
 streams large snapshots, `raft.sessions` ensures that a retried command is executed only once, and
@@ -54,7 +54,7 @@ a simulator.
 ([], <Role.LEADER: 'leader'>)
 >>> server.propose(b"set x 1", 0.0)
 LogId(term=2, index=3)
->>> list(run())  # behind the configuration and the empty entry that a leader begins with
+>>> list(run())  # index 1 is the configuration, and index 2 is the leader's no-op entry
 [(3, b'set x 1')]
 """
 

@@ -21,8 +21,9 @@ TIME_MAX = 1e12
 Time: TypeAlias = Any
 """An unvalidated time argument.
 
-The type is `Any` and not `float`, because a compiled module enforces its annotations. With `float`,
-a compiled function would reject a wrong type before `check_time` could raise a descriptive error.
+The type is `Any` and not `float`, because a module that is compiled with mypyc enforces its
+annotations. With `float`, a compiled function would reject a wrong type before `check_time` could
+raise a descriptive error.
 """
 
 

@@ -7,8 +7,8 @@ A message is `[version, kind, to, source, term, fields...]`, with the fields in 
 message's constructor. Log entries are encoded column by column, with one byte string for all terms,
 one for all payloads, and so on (see `raft.packing`). The array ends with the cluster ID and a
 supplement, which holds the cluster IDs and removed server IDs of the configurations in the message.
-The cluster ID and the supplement are omitted if both are empty. A receiver handles unknown data as
-follows:
+The cluster ID and the supplement are omitted if both are empty. A receiver handles unknown data in
+a message as follows:
 - unknown version or kind: the message is rejected. A change that receivers must not ignore needs a
   new version or kind;
 - extra elements: the elements are ignored. A new release may therefore append an optional element,
@@ -17,8 +17,9 @@ follows:
 
 The decoder does not trust the lengths that the input declares. Decoding takes linear time and
 allocates at most twenty times the input size plus half a megabyte. `DecodeError` is the only
-exception that invalid input causes. An error names the type of a wrong value, never the value
-itself, because formatting an untrusted value can take unbounded time or raise `RecursionError`.
+exception that invalid input causes. Apart from an integer version or kind, an error names the type
+of a wrong value and not the value itself, because formatting an untrusted value can take unbounded
+time or raise `RecursionError`.
 """
 
 from __future__ import annotations
@@ -68,7 +69,7 @@ from raft.packing import (
 )
 
 VERSION: Final = 1
-"""The first element of every encoding. Increment it for any change that old receivers misread."""
+"""The first element of every encoding. Increment it if old receivers would misread a change."""
 
 MESSAGE_BYTES_MAX: Final = 64 * 2**20
 """Default maximum size of a message to decode. Pass a larger `size_max` for larger payloads."""
@@ -409,8 +410,8 @@ def decode_batch(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> list[tupl
         size_max: Longer data is rejected without being parsed.
 
     Raises:
-        DecodeError: `data` is not a batch in the supported version of the encoding, or contains a
-            malformed message.
+        DecodeError: `data` is too long, is not a batch in the supported version of the encoding, or
+            contains a malformed message.
     """
     elements = _unpack(data, size_max)
     try:
@@ -434,7 +435,8 @@ def decode_entries(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Entries
     """Decode the result of `encode_entries`.
 
     Raises:
-        DecodeError: `data` is malformed, has an unsupported version, or has extra array elements.
+        DecodeError: `data` is too long, is malformed, has an unsupported version, or has extra
+            array elements.
     """
     elements = _unpack(data, size_max)
     try:

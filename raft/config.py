@@ -2,9 +2,9 @@
 
 The constructor validates all settings, so every `Config` instance is usable.
 
-Source: Raft dissertation chapters 3, 4, 6 and 9; etcd-io/raft Config, whose field names are given
-in parentheses where they differ from the names here. Unsafe settings that etcd accepts (a size
-limit of zero, leases without check-quorum) are rejected here.
+Source: Raft dissertation chapters 3, 4, 6 and 9; etcd-io/raft Config. Names in parentheses, such as
+MaxSizePerMsg, are the corresponding fields of etcd's Config. Unsafe settings that etcd accepts (a
+message size limit of zero, leases without check-quorum) are rejected here.
 """
 
 from __future__ import annotations
@@ -73,17 +73,19 @@ class Config:
         clock_drift_bound: Maximum rate difference between the fastest and the slowest clock in the
             cluster, as a fraction (0.01 is 1%). A larger value shortens leases (see
             `lease_duration`).
-        priority: This server's election priority. The server denies its vote to a candidate with a
-            lower priority, unless the candidate's log is more up to date than the server's log.
-            Priorities affect only liveness, not safety (as in raft-rs).
+        priority: This server's election priority. A server that could itself become the leader
+            denies its vote to a candidate with a lower priority, unless the candidate's log is more
+            up to date than the server's log. Priorities affect only liveness, not safety (as in
+            raft-rs).
         priority_transfer: Whether a leader transfers leadership to the voter with the highest
             priority, if that priority is above the leader's. The transfer starts only after that
-            voter has kept up with the leader's log for three election timeouts.
+            voter has kept up with the leader's log for three election timeouts. That wait doubles
+            after each attempt, up to 96 election timeouts.
         reuse_ids: Whether the ID of a removed server may be added again. Reusing an ID is safe only
             if the server rejoins with all of its persisted state. Use the same value on all
             servers.
         disk_timeout: A leader steps down if its disk finishes no write for this long, provided that
-            some committed entries are not yet durable on the leader. 0 means four times
+            some committed entries are not yet durable on the leader. A value of 0 means four times
             `election_timeout`. While the leader writes a snapshot, the timeout is one second longer
             for each 10 MB of the snapshot.
         append_size_max: Maximum encoded size (see `raft.codec.encode`) of a message that carries
@@ -93,15 +95,17 @@ class Config:
         append_entries_max: Maximum number of entries in one message.
         inflight_messages_max: Maximum number of unacknowledged messages with entries per follower
             (MaxInflightMsgs).
-        inflight_size_max: Maximum total size of the unacknowledged entries per follower. Must be at
-            least `append_size_max`.
+        inflight_size_max: Maximum total size of the unacknowledged entries per follower. The last
+            message that is sent may take the total above this limit. Must be at least
+            `append_size_max`.
         uncommitted_size_max: Maximum total size of the leader's backlog
             (MaxUncommittedEntriesSize). A proposal stays in the backlog until it is committed and
             is durable on the leader. If the backlog is empty, this limit does not apply to the next
             proposal. A follower also stops accepting entries while this many bytes are waiting to
             be written to its disk.
         uncommitted_entries_max: Maximum number of entries in the leader's backlog (see
-            `uncommitted_size_max`).
+            `uncommitted_size_max`). A follower also stops accepting entries while this many entries
+            are waiting to be written to its disk.
         gated_messages_max: Maximum number of outgoing messages that are withheld until a disk write
             is durable. Beyond this limit, messages that would be withheld are dropped, as if the
             network had lost them. Must be at least `persists_max`.
@@ -110,8 +114,8 @@ class Config:
         forwarding: Whether this server forwards proposals to the leader, and accepts forwarded
             proposals as the leader. A forwarded proposal can be applied twice if the network
             duplicates the message; use `raft.sessions` to detect duplicates.
-        forwarded_max: Maximum number of proposals that this server has forwarded to the leader and
-            whose outcome is pending.
+        forwarded_max: Maximum number of `Raft.forward` calls on this server whose outcome is
+            pending. Each call counts once, however many proposals it contains.
         reads_max: Maximum number of pending reads.
         read_timeout: Time after which a read fails; 0 means twice `election_timeout`.
         forward_timeout: Time after which the outcome of a forwarded proposal is reported as
@@ -126,8 +130,9 @@ class Config:
             addition to `trailing_entries`. The leader keeps these entries for a responsive follower
             that is installing a snapshot or is catching up after a snapshot. If the log grows by
             more than this size before the follower catches up, the follower needs a new snapshot,
-            possibly again and again.
-        snapshot_chunk_size: Size of a snapshot chunk, further limited by `append_size_max`.
+            and this can repeat indefinitely.
+        snapshot_chunk_size: Size of a snapshot chunk. Chunks are made smaller to fit in
+            `append_size_max`, unless that limit is below 512 bytes or leaves no room for a chunk.
         snapshot_chunks_max: Maximum number of snapshot chunks in flight to one follower.
         snapshot_size_max: Maximum size of a received snapshot. A follower rejects a larger snapshot
             with the reason `snapshot too large`.

@@ -1,9 +1,10 @@
 """Log entries, which are replicated, stored and delivered to the application.
 
 `Entries` represents consecutive entries as one value. The payloads are stored in one tuple, and the
-terms are run-length encoded ("runs"). Empty entries and configuration entries are called internal
-entries, and are listed separately ("marks"). A batch of a thousand entries is therefore one object,
-shared by the leader, followers, storage and application, and no protocol step does per-entry work.
+terms are run-length encoded ("runs"). Empty (no-op) entries and configuration entries are called
+internal entries, and are listed separately ("marks"). A batch of a thousand entries is therefore
+one object, shared by the leader, followers, storage and application, and most protocol steps handle
+the batch without looping over its entries.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ index_of: Callable[[tuple[int, object]], int] = itemgetter(0)
 
 @frozen(order=True)
 class LogId:
-    """The term and index of an entry, which identify it uniquely (Log Matching)."""
+    """The term and index of an entry, which identify it uniquely (Raft's Log Matching Property)."""
 
     term: int
     index: int
@@ -48,8 +49,8 @@ class EntryKind(Enum):
     EMPTY = "empty"
     """The no-op entry that begins a leader's term.
 
-    Committing the no-op entry also commits the entries of earlier terms (paper 8). A witness also
-    stores every command as an empty entry.
+    Committing the no-op entry also commits the entries of earlier terms (Raft paper, section 8). A
+    witness also stores every command as an empty entry.
     """
     CONFIGURATION = "configuration"
     """A cluster configuration, which takes effect when applied. The payload is `Change.context`."""
@@ -211,7 +212,7 @@ class Entries(Sequence[Entry]):
         )
 
     def without_payloads(self) -> Entries:
-        """Return a copy for a witness, which has the terms and configurations but no commands.
+        """Return a copy with the terms and configurations but no commands, to send to a witness.
 
         Each command is replaced by an empty entry, so the receiving server applies no commands,
         even if it does not yet know that it is a witness.

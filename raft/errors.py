@@ -1,4 +1,4 @@
-"""The exceptions of this package. A call that raises one of them has changed no state."""
+"""The core exceptions of this package. A call that raises one of them has changed no state."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ class RaftError(Exception):
 
 
 class Drop(Enum):
-    """Why a proposal or membership change was dropped. Each enum value is the error message.
+    """Why a proposal or membership change was dropped. The error message starts with the value.
 
     Add new values at the end, because `raft.codec` encodes a value as its position in this enum.
     """
@@ -25,7 +25,7 @@ class Drop(Enum):
     DISK_BEHIND = "too much is proposed and not yet durable on the leader"
 
 
-#: The remedy that the error message appends to each reason.
+#: The remedy that the error message appends to the reason, for the reasons that have one.
 _ADVICE = {
     Drop.BACKLOG_FULL: ": wait for BacklogDrained",
     Drop.DISK_BEHIND: ": wait for BacklogDrained",
@@ -59,7 +59,7 @@ class NotLeader(ProposalDropped):
 
 
 class ChangePending(RaftError):
-    """A membership change was rejected, because an earlier change may not be applied yet.
+    """A membership change was rejected, because an earlier change might still be unapplied.
 
     Attributes:
         index: The next change has to wait until the log is applied up to this index.
@@ -110,7 +110,10 @@ class UnknownSequence(RaftError):
 
 
 class CompactionRefused(RaftError):
-    """`compact` was called with an index that is not applied, or is not above the last snapshot."""
+    """`compact` was called with an invalid index, or with the file of an earlier snapshot.
+
+    The index must be applied, and must be above the last snapshot's index.
+    """
 
 
 class AlreadyBootstrapped(RaftError):

@@ -2,8 +2,9 @@
 
 Each function converts between one message class and its array elements, without looping over the
 table of fields (`_FIELDS`) that defines the encoding in `raft.codec`. A function returns None for
-any case that it does not handle, including every invalid message, and `raft.codec` then uses the
-table. A property test checks that both paths have the same results.
+any case that it does not handle, including every invalid message that it is given to decode, and
+`raft.codec` then uses the table. A property test checks that the fast path and the table give the
+same results.
 """
 
 from __future__ import annotations

@@ -3,9 +3,10 @@
 Idle groups can stop their heartbeats (quiesce), and then cause no network traffic.
 
 `Groups` is a state machine with the same sans-I/O interface as `Raft`. `Groups` runs the timers of
-all groups, and combines their outputs into one batch of messages (a frame) per peer and one disk
-write. `raft.wal.GroupStorage` stores those writes. The groups are independent of each other, and
-the cost of an input does not depend on the number of idle groups.
+all groups, and combines their outputs into batches of messages (frames), normally one per peer, and
+into one disk write. `raft.wal.GroupStorage` stores those writes. The groups are independent of each
+other. The cost of an input does not depend on the number of idle groups, unless the input marks a
+peer as unreachable or as reachable again.
 
 Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats and quiescence.
 """
@@ -204,8 +205,9 @@ class Groups(Generic[_M]):
         """Add a group. The caller must create `machine` from `GroupStorage.stored(group)`.
 
         Raises:
-            ValueError: The name is in use or invalid, the server ID differs from the other groups'
-                server ID, or `idle_timeout` is set and the group's `Config.quiescence` is false.
+            ValueError: The name is invalid or in use, the deletion of a group with that name is not
+                yet durable, the server ID differs from the other groups' server ID, or
+                `idle_timeout` is set and the group's `Config.quiescence` is false.
         """
         check_id(group)
         raft: Any = getattr(machine, "raft", machine)
@@ -380,12 +382,13 @@ class Groups(Generic[_M]):
     def unreachable(self, peer: str, now: float) -> None:
         """Report to all groups that `peer` is down.
 
-        Each group whose leader was `peer` elects a new leader. In the groups that this server
-        leads, quiescing no longer waits for `peer` to catch up.
+        Each quiescent group whose leader is `peer` restarts its election timer, so that the group
+        can elect a new leader. In the groups that this server leads, quiescing no longer waits for
+        `peer` to catch up.
 
         Quiescent groups send no heartbeats, so they detect a failure only through this call. Any
-        later frame from `peer`, even a delayed frame, marks `peer` as reachable again. Repeat the
-        report while the server stays down; a repeated report is cheap.
+        later frame from `peer`, even a delayed frame, marks `peer` as reachable again. Therefore
+        repeat the report while `peer` stays down; a repeated report is cheap.
         """
         check_id(peer)
         now = self._clock(now)

@@ -1,4 +1,4 @@
-"""The messages between servers, one slotted class each, named as in the Raft paper.
+"""The messages between servers, one slotted class each, named as in the Raft paper or in etcd.
 
 Messages are created on hot paths, so they are not frozen; treat them as immutable. `Raft` does not
 check the types of their fields, so the decoder must check the types, as `raft.codec` does. If every
@@ -20,10 +20,10 @@ Every message also has `cluster_id`: the sender's cluster ID, or "" if the ID is
 `cluster_id` is not listed in a message class's `fields` attribute, and is ignored by comparisons. A
 custom codec should transmit the cluster ID, and set `cluster_id` on the decoded message.
 
-Some field names are shorter than in the paper: `prev_index` is prevLogIndex, `commit` is
-leaderCommit, `last_index` in a vote request is lastLogIndex, and `index` and `index_term` in a
-snapshot are lastIncludedIndex and lastIncludedTerm. In responses, `rejected` is the negation of
-success, and `granted` is voteGranted.
+Some field names are shorter than in the paper: `prev_index` is prevLogIndex, `commit` in
+`AppendEntries` is leaderCommit, `last_index` in a vote request is lastLogIndex, and `index` and
+`index_term` in `InstallSnapshot` are lastIncludedIndex and lastIncludedTerm. In responses,
+`rejected` is the negation of the paper's success field, and `granted` is voteGranted.
 
 Source: Raft paper figure 2 and figure 13; dissertation 3.10, 6.4 and 9.6; etcd-io/raft raft.proto.
 """
@@ -165,7 +165,7 @@ class Heartbeat(Value):
             log has lost entries.
         round: The sequence number, within the term, of the round of heartbeats that the leader
             sends to all followers. The response echoes this number. The value is 0 if the message
-            only updates `commit` and needs no response.
+            needs no response, because it only updates `commit` or announces quiescence.
         quiesce: Whether the leader stops sending heartbeats after this message, because the cluster
             is idle. If so, an up-to-date receiver stops its election timer.
     """
@@ -313,7 +313,7 @@ class InstallSnapshotResponse(_Message):
     Attributes:
         index: The last log index that the snapshot covers.
         offset: Number of bytes received so far, which is the offset of the next chunk.
-        refused: Whether the follower rejects the whole snapshot (too large, or damaged).
+        refused: Whether the follower rejects the whole snapshot (too large, invalid or damaged).
     """
 
     index: int
@@ -350,8 +350,9 @@ class ReadIndex(_Message):
     """A follower's request for the read index of a linearizable read.
 
     If `term` is the leader's term, and the leader and the follower together are a quorum, the
-    request itself confirms the leadership. Otherwise the leader confirms its leadership with a
-    round of heartbeats before it responds.
+    request itself confirms the leadership, provided that the leader has committed an entry in its
+    term. Otherwise the leader confirms its leadership with a round of heartbeats before it
+    responds.
 
     Attributes:
         request: A request ID that the response echoes; never reused, even after a restart.

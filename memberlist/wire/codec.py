@@ -1,7 +1,7 @@
 """Encoding and decoding of probe, gossip and error messages, and of compressed messages.
 
-Every encoded message includes its type byte. The encoding matches HashiCorp's: fields in
-alphabetical order, msgpack's old "raw" types for strings and bytes, and nil for empty bytes.
+Every encoded message includes its type byte. As in HashiCorp's memberlist, which is written in Go,
+fields are encoded in alphabetical order, and strings and bytes use msgpack's old "raw" types.
 Decoding also accepts other field orders and msgpack types (see dialect.py), but limits the size of
 a message. This module is independent of packets (packet.py), streams (streams.py) and the meaning
 of messages.
@@ -12,13 +12,14 @@ which must not be modified.
 
 Decoding is stricter than in Go. An IP address must be 4 or 16 bytes, and an indirect ping must
 contain the target's address. A member's name must be 1 to `NAME_SIZE_MAX` bytes, and its state must
-be alive, suspect, dead or left. A member's versions field must be empty or have at least six bytes,
-and a longer field is truncated to six. A field of one to five bytes is rejected, because forwarding
-it would crash memberlist 0.2.2.
+be alive, suspect, dead or left. A member's versions field (`Vsn`, its protocol versions) must be
+empty or have at least six bytes, and a longer field is truncated to six. A field of one to five
+bytes is rejected, because forwarding it would crash memberlist 0.2.2.
 
-Encoding differs from Go's in a few points. Empty payloads and metadata are encoded as nil, an IPv4
-address is always encoded as 4 bytes, and lengths are encoded as unsigned integers. A missing
-versions field is encoded as nil too, because peers ignore a member whose versions are all zero.
+Encoding differs from Go's in a few points. Empty payloads and metadata are always encoded as nil,
+an IPv4 address is always encoded as 4 bytes, and lengths are encoded as unsigned integers. A
+missing versions field is encoded as nil and not as six zero bytes, because peers ignore a member
+whose versions are all zero.
 
 Source: memberlist `net.go`.
 """
@@ -104,7 +105,7 @@ known_node_states: Final[Memo[Node]] = Memo(MEMO_SIZE)
 
 
 def decode_gossip(data: bytes) -> Node | Suspect | Dead:
-    """Decode an alive, suspect or dead message; equal bytes return the same cached object.
+    """Decode an alive, suspect or dead message, or return the object cached for equal bytes.
 
     Raises:
         DecodeError: `unknown-type`, `malformed`, `too-large`, `bad-field`, `bad-name`,
@@ -146,10 +147,11 @@ def intern(node: Node) -> Node:
 
 
 def encode_alive(node: Node) -> bytes:
-    """Encode `node` as an alive message, regardless of its state; cached in `node.wire`.
+    """Encode `node` as an alive message, regardless of its state; cache it in `node.wire`.
 
     Raises:
-        ValueError: The incarnation, port or versions do not fit the wire format.
+        ValueError: The incarnation or the port is negative or exceeds 64 bits, or `node.versions`
+            is neither empty nor six bytes long.
     """
     wire = node.wire
     if wire is None:
@@ -164,7 +166,7 @@ def encode_suspect(incarnation: int, node: str, sender: str) -> bytes:
 
 
 def encode_dead(incarnation: int, node: str, sender: str) -> bytes:
-    """Encode a dead message from `sender` about `node`; equal names mean a graceful leave."""
+    """Encode a dead message from `sender` about `node`; `sender == node` announces a leave."""
     return _accusation(b"\x05\x83\xa4From", incarnation, node, sender)
 
 
@@ -334,10 +336,11 @@ def _accusation(prefix: bytes, incarnation: int, node: str, sender: str) -> byte
 
 
 def encode_node_state(node: Node) -> bytes:
-    """Encode `node` as a push/pull entry; cached in `node.wire_state`.
+    """Encode `node` as a push/pull entry, and cache the result in `node.wire_state`.
 
     Raises:
-        ValueError: The incarnation, port or versions do not fit the wire format.
+        ValueError: The incarnation or the port is negative or exceeds 64 bits, or `node.versions`
+            is neither empty nor six bytes long.
     """
     entry = node.wire_state
     if entry is None:
@@ -368,8 +371,8 @@ def decode_node_state(entry: bytes) -> Node:
     """Decode one complete member entry of a push/pull message, and return the member's record.
 
     Raises:
-        DecodeError: `malformed` if the entry is not exactly one map; `bad-state` if the member's
-            state is unknown; or any reason that `node_from_fields` raises.
+        DecodeError: `malformed` if the entry is not exactly one map; `too-large`; `bad-state` if
+            the member's state is unknown; or any reason that `node_from_fields` raises.
     """
     if not entry.startswith(NODE_STATE_PREFIX):
         return _state_of(decode_fields(entry, exact=True))
@@ -455,7 +458,7 @@ def _ping_head(node: str, sources: int) -> bytes:
 
 @lru_cache(maxsize=MEMO_SIZE)
 def source_fields(source: Address | None, source_name: str) -> SourceFields:
-    """Return the number and the encoding of the ping fields that identify the sender."""
+    """Encode the ping fields that identify the sender; return the field count and the bytes."""
     if source == (source_name, 0):  # The message that carries the ping names the sender.
         source = None
     fields = []
@@ -480,9 +483,9 @@ def decode_ping(data: bytes) -> Ping:
 def read_ping(data: bytes) -> PingFields:
     """Return the fields of a ping as a tuple, which is faster than creating a `Ping`.
 
-    One prober's pings to this member differ only in their sequence number. If the fields are in
-    alphabetical order, the bytes before and after the sequence number are therefore looked up in
-    caches instead of being decoded.
+    One prober's pings to this member differ only in their sequence number. The bytes before and
+    after the sequence number are therefore looked up in caches instead of being decoded. Only small
+    pings that have all fields, in alphabetical order, are cached.
 
     Raises:
         DecodeError: `malformed`, `too-large`, `bad-field` or `bad-address`.

@@ -2,10 +2,11 @@
 
 The encoders write strings and bytes only as msgpack's old "raw" types (no str8, no bin), and
 integers in their shortest form. Callers write `NIL` for an empty payload or empty metadata. The
-decoders accept raw, str8 and bin values, any field order, unknown keys, nil for the zero value, and
-an array of small integers for bytes. This module is independent of messages (codec.py).
+decoders accept raw, str8 and bin values, any field order, unknown keys, nil in place of 0, false or
+an empty string, and an array of small integers for bytes. This module does not depend on the
+message types, which codec.py handles.
 
-Unlike go-msgpack, decoders reject forms that no peer writes: an array for a struct, a map for
+Unlike go-msgpack, these decoders reject forms that no peer writes: an array for a struct, a map for
 bytes, an integer for a bool, and an unknown field that uses the timestamp extension type but is not
 a valid timestamp.
 
@@ -185,7 +186,7 @@ def _head(first: int) -> _Head:
 
     The result is the size of the length field in bytes (-1 for an invalid type byte), the fixed
     size of the contents in bytes, and the number of nested values. For an array or a map with a
-    length field, the last number is per element.
+    length field, the number of nested values is per element: 1 for an array and 2 for a map.
     """
     if first < 0x80 or first >= 0xE0:
         return 0, 0, 0
@@ -215,8 +216,8 @@ _HEADS = tuple(_head(first) for first in range(256))
 class Extent:
     """Finds the end of the first msgpack value in a growing buffer, without decoding it.
 
-    The object remembers how far it has read, so that a value that arrives byte by byte costs linear
-    time.
+    The object remembers how far it has read, so the scan takes linear time even if the value
+    arrives byte by byte.
 
     Attributes:
         seen: The number of bytes of the buffer that have been scanned; 0 initially and after

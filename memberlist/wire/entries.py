@@ -5,8 +5,9 @@ is encoded exactly as codec.py encodes it. In a canonical entry, the sizes of th
 metadata and the name determine the position of every field (the layout), so one `Struct` call reads
 the whole entry. Layouts are cached, because a cluster has few distinct layouts.
 
-This module raises no errors. It skips entries that are not canonical, which codec.py decodes and
-validates. A property test checks that both decoders have the same results.
+This module raises no errors. It skips entries that are not canonical, and the general decoder in
+codec.py decodes and validates those entries. A property test checks that the fast decoder and the
+general decoder have the same results.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """LZW compression compatible with Go's `compress/lzw`: LSB first, with 8-bit literals.
 
-This is the GIF variant, with codes of 9 to 12 bits, a clear code and an end code. No Python library
-provides it. The output is byte-identical to Go's. As in Go, bytes after the end code are ignored,
-and a missing end code is an error. codec.py wraps the compressed bytes in a memberlist message.
+This is the GIF variant, with codes of 9 to 12 bits, a clear code and an end code. Python's standard
+library does not provide this variant. The output is byte-identical to Go's. As in Go, bytes after
+the end code are ignored, and a missing end code is an error. codec.py wraps the compressed bytes in
+a memberlist message.
 
 Source: Welch (1984); Go `compress/lzw`.
 """
@@ -23,7 +24,7 @@ _LITERALS = [bytes([value]) for value in range(256)] + [b"", b""]
 
 
 def compress(data: bytes) -> bytes:
-    """Return `data` compressed with LZW; incompressible data grows by up to 3/8 of its size.
+    """Return `data` compressed with LZW; long random data grows by about 3/8 of its size.
 
     Complexity: O(len(data)), about 80 ns per byte.
 

@@ -12,7 +12,7 @@ MEMO_KEY_SIZE_MAX: Final = 1152  # a member with the largest name and metadata t
 
 
 class Memo(Generic[Value]):
-    """A bounded cache for a pure function of bytes; recently used entries are retained.
+    """A bounded cache of values that are computed from `bytes` keys; it keeps recent entries.
 
     The cache has two generations, each a dict. When the recent generation is full, it replaces the
     older generation, whose entries are discarded. An entry that is found in the older generation is

@@ -1,8 +1,8 @@
 """The layers of a datagram: label, encryption, checksum, compression, compound.
 
 The outer layers are the label, encryption and CRC, in that order. Inside them, compressed and
-compound messages may be nested in any order. This module is independent of the messages inside
-(codec.py).
+compound messages may be nested in any order. This module does not interpret the innermost messages,
+which codec.py decodes.
 
 Decoding tolerates differences between peers: a CRC is always optional, and the complete parts of a
 truncated compound message are still read. In other respects, decoding is stricter than in Go. The
@@ -66,9 +66,9 @@ class PacketCodec:
         overhead: The maximum number of bytes that `seal` adds for the label, the CRC and
             encryption. The encryption overhead is included whenever a keyring was given, even an
             empty keyring, because keys may be added at any time.
-        unsealed_below: A size threshold in bytes. If a message is smaller and needs no CRC, `seal`
-            returns the message unchanged, so the caller can skip `seal`. The value is 0 if there is
-            a label or a keyring.
+        unsealed_below: A size threshold in bytes. If a message is smaller than this threshold and
+            needs no CRC, `seal` returns the message unchanged, so the caller can skip `seal`. The
+            value is 0 if there is a label or a keyring.
     """
 
     __slots__ = (
@@ -146,8 +146,8 @@ class PacketCodec:
         """Return the message inside a datagram, without label, encryption and CRC.
 
         Raises:
-            DecodeError: The reason is `empty`, `label`, `crc` or `decrypt`. The reason `decrypt`
-                includes an unencrypted packet when encryption is required.
+            DecodeError: The reason is `empty`, `label`, `crc` or `decrypt`. The reason is also
+                `decrypt` if the packet is unencrypted and encryption is required.
         """
         if data and data[0] < _HAS_CRC and not self._header and not self._ring:
             return data
@@ -165,14 +165,16 @@ class PacketCodec:
     def split(self, message: bytes) -> tuple[list[bytes], int]:
         """Return the messages in a compound or compressed message, and the number of lost parts.
 
-        A part counts as lost if it is empty, or was cut off at the end.
+        A part counts as lost if it is empty, or if the compound message is truncated before the end
+        of the part.
 
         Args:
             message: A message whose type byte is `COMPOUND` or `COMPRESS`.
 
         Raises:
-            DecodeError: A layer is `truncated`, `malformed` or `bad-compression`, or a limit is
-                exceeded: `too-deep`, `too-many-parts`, `too-large`.
+            DecodeError: A compound or compressed message is invalid (`truncated`, `malformed`,
+                `bad-field` or `bad-compression`), or a limit is exceeded (`too-deep`,
+                `too-many-parts` or `too-large`).
         """
         unfolding = _Unfolding(self._limits)
         unfolding.unfold(message, self._limits.depth)

@@ -4,7 +4,8 @@ The encrypted form is a version byte, a nonce, the ciphertext and a tag. Encrypt
 padding. Encryption version 0, which protocol version 1 uses, pads the plaintext to a multiple of 16
 bytes with PKCS#7. Callers supply the nonce, and pass labels and frame headers as associated data.
 
-Version 0 padding that is longer than the plaintext raises `DecodeError`; the Go library panics.
+If a message of encryption version 0 declares more padding than its decrypted size, decryption
+raises `DecodeError`. Go's memberlist panics on such a message.
 
 Source: memberlist `security.go`, `keyring.go`.
 """
@@ -81,8 +82,8 @@ class Keyring:
     def add(self, key: bytes) -> None:
         """Append a key to the keyring; nothing happens if the key is already installed.
 
-        The first key added to an empty keyring becomes the primary key, and packets are encrypted
-        from then on.
+        The first key added to an empty keyring becomes the primary key. From then on, outgoing
+        messages are encrypted, unless `Config.verify_outgoing` is false.
 
         Raises:
             ValueError: `key` is not 16, 24 or 32 bytes.
@@ -201,7 +202,7 @@ def sealed_size(size: int, version: int) -> int:
 
 
 def _without_padding(plaintext: bytes) -> bytes:
-    """Remove the padding, whose size is the last byte; the other padding bytes are not checked.
+    """Remove the padding, whose size is stored in the last byte; do not check its other bytes.
 
     `plaintext` is never empty, because a message of encryption version 0 has at least one 16-byte
     block.

@@ -2,16 +2,16 @@
 
 Each direction of a stream carries one message. This module encodes that message, and decodes it
 incrementally. The layers are, outermost first: the label (sent only by the side that opens the
-stream), one encrypted frame, compression, and the message. The module is independent of sockets,
-deadlines and the meaning of messages.
+stream), one encrypted frame, compression, and the message. All layers except the message are
+optional. The module is independent of sockets, deadlines and the meaning of messages.
 
 Bytes after the message are ignored, as in Go. A push/pull entry with an invalid name, address,
 versions or state is skipped and counted. Members that run Go's memberlist forward such records, so
 rejecting every exchange that contains one would stop the cluster's anti-entropy. A push/pull with
 more than `REFUSED_MAX` invalid entries is rejected.
 
-Decoding is stricter than in memberlist: headers and entries have a size limit, and a negative count
-is rejected.
+Decoding is stricter than in Go's memberlist: headers and entries have a size limit, and a negative
+count is rejected.
 
 Source: memberlist `net.go`.
 """
@@ -81,7 +81,8 @@ class StreamLimits(NamedTuple):
 
     Attributes:
         frame_size: Maximum size of an encrypted frame, or of a compressed message.
-        decompressed_size: Maximum size of a message after any decompression.
+        decompressed_size: Maximum size of a compressed message after decompression. The limit also
+            applies to the total size of a push/pull's member records, compressed or not.
         nodes: Maximum number of member records in a push/pull.
         user_state_size: Maximum size of the application's state in a push/pull.
         user_message_size: Maximum size of a user message.
@@ -186,10 +187,10 @@ class StreamDecoder:
         Raises:
             DecodeError: `label`, `plaintext` (encryption is required), `encrypted` (this member has
                 no key), `decrypt`, `unknown-type`, `malformed`, `bad-field`, `bad-compression`,
-                `truncated` (a frame ends before its message), `too-large` or `too-many-refused` (a
-                push/pull has too many invalid entries).
+                `truncated` (the decrypted or compressed data is incomplete), `too-large` or
+                `too-many-refused` (a push/pull has too many invalid entries).
 
-        Complexity: O(len(data)) on average, regardless of the chunk size.
+        Complexity: amortised O(len(data)), regardless of the chunk size.
         """
         if self._over:
             return None
@@ -348,9 +349,9 @@ class StreamDecoder:
         """Decode all buffered push/pull entries but the last, by splitting at `NODE_STATE_PREFIX`.
 
         A resulting piece is a whole entry if it is in the cache or decodes without leftover bytes.
-        A piece may not be a whole entry if an entry's metadata contains the prefix, or if an
-        entry's fields are not in alphabetical order. From the first piece that is not a whole
-        entry, `_take_value` reads the entries one by one.
+        A piece might be only part of an entry, or more than one entry, if an entry's metadata
+        contains the prefix, or if an entry's fields are not in alphabetical order. From the first
+        piece that is not a whole entry, `_take_value` reads the entries one by one.
         """
         first, *pieces = bytes(self._buffer).split(NODE_STATE_PREFIX, self._nodes_missing)
         if first or not pieces:

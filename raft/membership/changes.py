@@ -84,8 +84,10 @@ class AddLearner(_WithDetails):
 class AddWitness(_WithDetails):
     """Add a witness: a voter that stores no commands and can never be the leader.
 
-    A witness cannot become an ordinary voter or a learner, even after its removal, because its log
-    lacks the commands. A server that replaces a witness needs an empty disk and a new ID.
+    A witness cannot become an ordinary voter or a learner, because its log lacks the commands. For
+    the same reason, never add a removed witness again as a voter or a learner, even if
+    `Config.reuse_ids` permits it. A server that replaces a witness needs an empty disk and a new
+    ID.
     """
 
 
@@ -93,7 +95,8 @@ class AddWitness(_WithDetails):
 class RemoveMember(_OfOneServer):
     """Remove a voter, witness or learner; removing a server that is not a member does nothing.
 
-    The removed server's ID cannot be added again, unless `Config.reuse_ids` is set.
+    Unless `Config.reuse_ids` is set, the removed server's ID cannot be added again while it is in
+    `Configuration.removed`, which holds the last 1,024 removed IDs.
     """
 
 
@@ -132,7 +135,7 @@ class Transition(Enum):
     AUTO = "auto"
     """Like `IMPLICIT` if `Change.changes` has several items; else use no joint configuration."""
     IMPLICIT = "implicit"
-    """Use a joint configuration, which the leader leaves automatically as soon as possible."""
+    """Use a joint configuration, which the leader ends automatically as soon as possible."""
     EXPLICIT = "explicit"
     """Use a joint configuration, which lasts until `Change.leave_joint()` is proposed."""
 

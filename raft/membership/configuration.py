@@ -5,13 +5,15 @@ removing at most one voter), entering a joint configuration, and leaving a joint
 `raft.server` decides when a change may be proposed.
 
 A joint configuration has two sets of voters, and every decision needs a majority of each set. A
-voter that is demoted stays a voter of the old set until the joint configuration is left. During the
-joint configuration, that voter is listed in `learners_next`. Afterwards, the server is a learner.
+voter that is demoted in a joint change stays a voter of the old set until the joint configuration
+is left. During the joint configuration, that voter is listed in `learners_next`. Afterwards, the
+server is a learner.
 
-Witnesses are an extension of the dissertation: they vote and acknowledge entries without storing
-the entries' commands (payloads). No quorum may consist only of witnesses, so every committed
-payload is stored on at least one voter that is not a witness. A witness can be added and removed.
-Because a witness lacks the payloads, it cannot become an ordinary voter or a learner.
+Witnesses are an addition to the algorithm in the Raft dissertation. A witness votes and
+acknowledges entries without storing the entries' commands (payloads). No quorum may consist only of
+witnesses, so every committed payload is stored on at least one voter that is not a witness. A
+witness can be added and removed. Because a witness lacks the payloads, it cannot become an ordinary
+voter or a learner.
 
 Source: Raft dissertation chapter 4; etcd-io/raft confchange/confchange.go.
 """
@@ -60,7 +62,7 @@ ENCODING_VERSION = 2
 Version 2 adds the addresses, the metadata, the cluster ID and the removed server IDs.
 
 Every change of the encoding needs a new version, because a server that overlooked a part of a
-configuration could count different quorums than the other servers."""
+configuration could disagree with the other servers about what a quorum is."""
 
 # Shared by all configurations without addresses or metadata.
 _NONE: Mapping[str, Any] = ByServer[str]({})
@@ -139,7 +141,7 @@ class Configuration:
             is left.
         witnesses: The servers in `voters` or `voters_outgoing` that vote but store no commands, and
             cannot be the leader.
-        auto_leave: Whether the leader leaves the joint configuration automatically.
+        auto_leave: Whether the leader ends the joint configuration automatically.
         addresses: The members' addresses by server ID, in any format that the calling code chooses.
             Members without an address are omitted.
         metadata: Application-defined bytes by server ID. Members without metadata are omitted.

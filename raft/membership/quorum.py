@@ -18,8 +18,8 @@ from typing import TypeVar
 INFINITY = 2**64 - 1
 """The result of `quorum_reached` for an empty voter set.
 
-The value exceeds every log index. If a configuration has no outgoing voters, its new voters
-therefore determine the result alone.
+The value exceeds every log index. An empty voter set therefore never lowers the result, which is
+the minimum over the two voter sets.
 """
 
 Value = TypeVar("Value", int, float)
@@ -48,8 +48,8 @@ def majority(size: int) -> int:
 def quorum_reached(values: Sequence[Value], outgoing: Sequence[Value] = ()) -> Value:
     """Return the largest value that a quorum of the voters has reached or exceeded.
 
-    For example, if `values` holds the last durable index of each voter, the result is the index
-    that may be committed.
+    For example, if `values` holds the last durable index of each voter, the result is the highest
+    index that is durable on a quorum.
 
     Args:
         values: The value that each voter has reached, such as an index, a heartbeat round or a
