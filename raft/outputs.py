@@ -1,9 +1,9 @@
 """The outputs of `Raft`: I/O requests ("effects") for the driver, and events for the application.
 
 Effects are named in the imperative, and events in the past tense. All outputs share one queue, in
-order of occurrence. `SendMessage`, `Persist` and `EntriesCommitted` are built when they are polled,
-so the work between two polls is batched. For speed, these three classes are not frozen; never
-modify their instances.
+order of occurrence. `Persist`, `EntriesCommitted` and a leader's replication messages are built
+when they are polled, so the work between two polls is batched. For speed, `SendMessage`, `Persist`
+and `EntriesCommitted` are not frozen; never modify their instances.
 """
 
 from __future__ import annotations
@@ -61,8 +61,9 @@ class Persist(Value):
     never report a write that is not durable.
 
     Apply the fields in this order, atomically: `truncate_from`, `snapshot`, `entries`,
-    `hard_state`. If `snapshot` conflicts with the stored log, or its index is beyond the end of the
-    stored log, `truncate_from` is always set to remove the entries after the snapshot's index.
+    `hard_state`. The storage does not have to compare `snapshot` with the stored log: if the
+    snapshot conflicts with the log or ends beyond it, `Raft` sets `truncate_from` to the index
+    after the snapshot's index.
 
     Attributes:
         seq: The sequence number; the first is 1.
@@ -134,8 +135,8 @@ class EntriesCommitted(Value):
     installed snapshot. A proposal is committed if an entry with the term and index of its `LogId`
     is delivered.
 
-    A witness stores each command as an empty entry. A witness therefore has no commands to apply,
-    and needs no application.
+    A witness (a voter that receives no payloads) stores each command as an empty entry. A witness
+    therefore has no commands to apply, and needs no application.
 
     Attributes:
         entries: The newly committed entries, including no-op entries and configuration entries.
@@ -159,7 +160,7 @@ class SnapshotInstalled:
 
     The snapshot is either the leader's snapshot, which is now durable on this server, or the
     snapshot that this server loaded from disk at startup. After a restart, the stored snapshot is
-    the application's first event, unless `Stored.applied` has reached the snapshot's index.
+    delivered before any entry, unless `Stored.applied` has reached the snapshot's index.
     """
 
     snapshot: Snapshot
@@ -258,13 +259,13 @@ class ForwardFinished:
 
 @frozen
 class LogRegression:
-    """This server lost entries that it had acknowledged: its disk lost a write after a sync.
+    """This server lost entries that were durable, for example because its disk lost a write.
 
     The server continues to receive entries, but neither votes nor campaigns until it has been
-    demoted to a learner (or removed) and made a voter again. After that membership change, the
-    server still does not vote in the term in which the change was made. If the disk also lost the
-    record of a vote that the server cast in a later term, the server could vote twice in that later
-    term. The only way to prevent a double vote is to replace the server with one that has a new ID.
+    demoted to a learner (or removed) and made a voter again. Even then, the server casts no new
+    vote in the term in which it applied the demotion or removal. If the disk also lost the record
+    of a vote that the server cast in a later term, the server could vote twice in that later term.
+    The only way to rule out such a double vote is to replace the server with one that has a new ID.
 
     Attributes:
         last_index: Index of the last entry in the local log.
@@ -407,8 +408,8 @@ class ConfigurationChanged:
     """A configuration took effect: its entry was applied, or a snapshot was installed.
 
     This event comes before the `EntriesCommitted` of later entries, and after the
-    `EntriesCommitted` of earlier entries. After a restart, this event also follows the
-    `SnapshotInstalled` of the stored snapshot. In the event after a restart, `previous` is an empty
+    `EntriesCommitted` of earlier entries. If a restarted server emits `SnapshotInstalled` for its
+    stored snapshot, a `ConfigurationChanged` follows, in which `previous` is an empty
     configuration.
 
     Attributes:
@@ -451,7 +452,7 @@ class TransferFinished:
 class BacklogDrained:
     """This leader accepts proposals again, after it dropped a proposal for lack of capacity.
 
-    A leader drops proposals while its unapplied entries are at the limit
+    A leader drops a proposal if the proposal would take the leader's unapplied entries above
     `Config.uncommitted_entries_max` or `Config.uncommitted_size_max`.
     """
 

@@ -2,9 +2,9 @@
 
 A column is one byte string that holds the same field of many entries. Numbers are encoded as a
 column of little-endian integers. Byte strings are encoded as a column of lengths and a blob, which
-is their concatenation. Nothing is nested, so decoding malicious input takes memory proportional to
-its length, and each entry costs one slice. `raft.codec` and `raft.wal` put the columns into msgpack
-arrays.
+is their concatenation. Nothing is nested, so the memory needed for decoding is proportional to the
+length of the input, even for malicious input. Decoding an entry only takes one slice of the blob.
+`raft.codec` and `raft.wal` put the columns into msgpack arrays.
 
 A new column needs a new version of the enclosing message or record: a server that ignored the
 column would store a different entry from the other servers.
@@ -116,8 +116,9 @@ def pack_entries(entries: Entries, *, portable: bool = False) -> Columns:
 def _pack_marks(marks: Sequence[Mark], *, portable: bool) -> tuple[bytes, bytes, bytes, bytes]:
     """Encode `marks`, the list of empty entries and configuration entries, as four byte strings.
 
-    The first byte string holds the indexes of the empty entries. The other three hold the indexes,
-    the encoded lengths and the concatenated encodings of the configurations.
+    The first byte string holds the indexes of the empty entries. The other three hold the indexes
+    of the configuration entries, the lengths of the encoded configurations, and the concatenated
+    configurations.
     """
     empty = [index for index, configuration in marks if configuration is None]
     others = [
@@ -133,10 +134,10 @@ def _pack_marks(marks: Sequence[Mark], *, portable: bool) -> tuple[bytes, bytes,
 def pack_supplement(entries: Entries, snapshot: Configuration | None) -> tuple[bytes, ...]:
     """Return extra array elements (the supplement) with cluster IDs and removed server IDs.
 
-    `Configuration.encode(portable=True)` omits the cluster ID and the removed server IDs. The
-    result is empty if no configuration has a cluster ID or removed server IDs. Otherwise the
-    supplement contains the full encoding of each configuration in `entries`, followed by the full
-    encoding of `snapshot`.
+    `Configuration.encode(portable=True)` omits the cluster ID and the removed server IDs, so the
+    supplement carries those IDs. The result is empty if no configuration has a cluster ID or
+    removed server IDs. Otherwise the supplement contains the full encoding of each configuration in
+    `entries`, followed by the full encoding of `snapshot`, which is the snapshot's configuration.
 
     The supplement comes last in a message or a write-ahead log record, so a reader that does not
     support the supplement ignores it.
@@ -232,7 +233,7 @@ def _check_runs(runs: Sequence[TermRun], first: int, count: int) -> None:
 
 
 def _unpack_marks(empty: bytes, configured: bytes, lengths: bytes, blob: bytes) -> tuple[Mark, ...]:
-    """Decode the empty and configuration entries as (index, configuration or None), by index."""
+    """Decode the empty and configuration entries as sorted (index, configuration or None) pairs."""
     indexes = unpack_numbers(configured)
     encoded = unpack_strings(lengths, blob)
     if len(indexes) != len(encoded):

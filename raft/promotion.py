@@ -2,11 +2,11 @@
 
 Promoting a server before it has replicated the log reduces availability: if the server is needed
 for a quorum, no entry can be committed until the server has caught up. The number of entries that
-the server lacks at one moment is a poor measure of readiness, because the log keeps growing, so
-progress is measured in rounds. A round ends when the learner has all entries that the leader had at
-the start of the round. Rounds get shorter if the learner replicates entries faster than the leader
-appends them. Once a round is shorter than the election timeout, promoting the learner delays
-commits no longer than a leader failure would.
+the server lacks at one moment is a poor measure of readiness, because the log keeps growing.
+Progress is therefore measured in rounds. A round ends when the learner has all entries that the
+leader had at the start of the round. Rounds get shorter if the learner replicates entries faster
+than the leader appends them. Once a round is shorter than the election timeout, promoting the
+learner delays commits no longer than a leader failure would.
 
 `CatchUp` tracks one learner. Pass the leader's `Status` to `observe` regularly, for example after
 each `AppendEntriesResponse` or on a timer.

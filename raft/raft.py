@@ -39,18 +39,20 @@ FOLLOWER, LEADER = Role.FOLLOWER, Role.LEADER
 
 
 class Raft:
-    """One Raft server. The caller passes it messages and timeouts, and processes its outputs.
+    """One Raft server. Its caller (the driver) passes in messages and timeouts, and polls outputs.
 
     Every input takes the caller's monotonic time in seconds as its last positional argument and
-    queues outputs; `poll` returns the outputs one at a time. Keyword options follow the time.
+    queues outputs; `poll` returns the outputs one at a time. Any options are keyword-only
+    arguments.
 
     The driver handles each output at its own pace:
     - `SendMessage`: send the message at any time, or drop it. Any write that the message depends on
       is already durable.
     - `Persist`: write the state, in order, then call `persisted(seq)`. Several writes may share one
       sync (group commit). Outputs that depend on the write are withheld until then.
-    - events: apply `EntriesCommitted` and `SnapshotInstalled` in order; the others are
-      informational.
+    - events: apply `EntriesCommitted` and `SnapshotInstalled` in order, and respond to
+      `SnapshotChunkRequested` by calling `snapshot_chunk_read`. The other events report outcomes
+      and state changes.
 
     After a crash, create a new `Raft` from the durable state (`Stored`). That state must include
     every `Persist` that was reported to `persisted`, and may include a prefix of the later ones.
@@ -133,7 +135,11 @@ class Raft:
 
     @property
     def leader_heard_at(self) -> float:
-        """The time of the last message received from a leader, on the caller's clock."""
+        """The time of this server's last contact from a leader, on the caller's clock.
+
+        The value is also set to the current time when the server starts, becomes the leader, or
+        wakes from quiescence as a follower.
+        """
         return self._core.leader_heard_at
 
     @property
@@ -189,7 +195,7 @@ class Raft:
         return self._core.stats
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of an entry; None if it is compacted or beyond the end of the log."""
+        """Return the term at `index`, or None unless `first_index - 1 <= index <= last_index`."""
         return self._core.log.term_at(index)
 
     def entries(self, first: int, last: int) -> Entries:
@@ -246,8 +252,8 @@ class Raft:
     def poll(self) -> Output | None:
         """Remove and return the oldest queued output; return None if the queue is empty.
 
-        `SendMessage`, `Persist` and `EntriesCommitted` are built during this call, from all pending
-        work; no other state changes.
+        `Persist`, `EntriesCommitted` and a leader's replication messages are built during this
+        call, so each of them can batch the work that has accumulated since the previous call.
         """
         queue = self._queue
         while queue:
@@ -272,7 +278,7 @@ class Raft:
     # --- inputs from network and disk --------------------------------------------------------
 
     def receive(self, message: Message, now: float) -> None:
-        """Handle a message from a peer. No field value of the correct type causes an exception.
+        """Handle a message from a peer. A well-typed but invalid field raises no exception.
 
         The fields must have their declared types, which are not checked here: `raft.codec` checks
         them when it decodes, and a custom codec must do so as well.
@@ -382,7 +388,8 @@ class Raft:
             A request number, which identifies the batch in `ForwardFinished`.
 
         Raises:
-            ProposalDropped: Forwarding is off, too many batches are pending, or no leader is known.
+            ProposalDropped: Forwarding is off, too many batches are pending, no leader is known, or
+                a payload is too large. On the leader, the causes in `propose` apply too.
         """
         checked, size = check_payloads(payloads, self._core.config.payload_size_max)
         number = self._server.forwarding.forward(checked, size, now)
@@ -402,7 +409,8 @@ class Raft:
             A request number, which identifies the read in `ReadReady` or `ReadFailed`.
 
         Raises:
-            ReadRefused: Too many reads are pending, or lease reads are disabled.
+            ReadRefused: Too many reads are pending, or `lease` is true although
+                `Config.lease_reads` is false.
         """
         number = self._server.reads.read(now, lease=lease)
         self._server.wake_if_quiescent()
@@ -411,20 +419,21 @@ class Raft:
     def compact(self, index: int, data: SnapshotData | SnapshotFile, now: float) -> None:
         """Replace the log up to `index` with a snapshot of the application's state at `index`.
 
-        Some compacted entries stay in memory (`Config.trailing_entries`). A leader also keeps
-        entries that a follower still needs (`Config.trailing_size_max`).
+        Some compacted entries stay in memory (`Config.trailing_entries`). A leader also keeps the
+        entries that a follower needs to catch up after a snapshot (`Config.trailing_size_max`).
 
         Args:
             index: The last index that the state includes; at most `applied_index`.
-            data: The state, in the application's format. With `Stored.streaming` it may be a new,
-                durable file, which the server deletes when the file is no longer needed.
+            data: The state, in the application's format. With `Stored.streaming`, `data` may be a
+                new, durable `SnapshotFile`. The server requests the file's deletion when the file
+                is no longer needed.
             now: The current time.
 
         Outputs: `Persist` with the snapshot.
 
         Raises:
-            CompactionRefused: `index` is above `applied_index`, or not above the last snapshot's
-                index.
+            CompactionRefused: `index` is above `applied_index` or not above the last snapshot's
+                index, or `data` is the file of an earlier snapshot.
         """
         core = self._core
         data = check_snapshot(index, data, streaming=core.streaming)
@@ -451,7 +460,7 @@ class Raft:
         self.snapshot_restored(index, now)
 
     def discard_snapshot(self, file: SnapshotFile, now: float) -> None:
-        """Request deletion of a snapshot file that `compact` rejected or was never given.
+        """Request deletion of a snapshot file that `compact` rejected or never received.
 
         Raises:
             ValueError: The server does not stream snapshots, or `file` is still in use.
@@ -467,7 +476,7 @@ class Raft:
         """Report that the application has restored the streamed snapshot that ends at `index`.
 
         The server keeps the file of every `SnapshotInstalled` until this method or `compact` is
-        called, even if a later snapshot has arrived in the meantime.
+        called with that snapshot's index or a higher one, even if a later snapshot arrives first.
         """
         check_type(index, int, "index")
         self._core.clock(now)
@@ -484,8 +493,8 @@ class Raft:
         will join an existing cluster.
 
         Without a `cluster_id`, a one-member cluster gets a random ID, and a larger cluster gets an
-        ID derived from the configuration. Clusters with equal server IDs and addresses therefore
-        need an explicit `cluster_id` to be distinguishable.
+        ID derived from the configuration. Two larger clusters with equal configurations therefore
+        get the same ID, unless `configuration.cluster_id` is set.
 
         Raises:
             AlreadyBootstrapped: The server has a log or a nonzero term.
@@ -529,7 +538,8 @@ class Raft:
 
         Raises:
             NotLeader: This server is not the leader; retry at the exception's `leader`.
-            ChangePending: An earlier change has not yet taken effect.
+            ChangePending: An earlier change has not yet taken effect, or this leader has not yet
+                applied the entries of earlier terms, which may contain a change.
             ConfigurationMismatch: `configuration_index` differs from `expected_index`.
             ChangeRefused: The configuration does not allow the change.
             ProposalDropped: Leadership is being transferred.
@@ -576,7 +586,10 @@ class Raft:
         self._server.elections.campaign(Cause.CAMPAIGN)
 
     def step_down(self, now: float) -> None:
-        """Step down immediately, and ask the most up-to-date follower to take over.
+        """Step down immediately, and ask a follower to take over.
+
+        Of the responsive followers that can be elected, the leader asks the one that was sent the
+        most entries. If there is no such follower, the leader still steps down.
 
         By contrast, `transfer` names the next leader and waits until that server has all entries.
 
@@ -590,7 +603,7 @@ class Raft:
         self._server.leader.resign(Cause.STEPPED_DOWN)
 
     def forget_leader(self, now: float) -> None:
-        """Make a follower forget its leader, so that a new leader can be elected immediately.
+        """Make a follower forget its leader, so that it can vote in a new election immediately.
 
         Raises:
             CampaignRefused: `Config.lease_reads` is enabled, so the leader may hold a lease.
@@ -607,11 +620,11 @@ class Raft:
         """Declare this server's whole log committed, with a new configuration. UNSAFE.
 
         Use this method only if the quorum is permanently lost. Committed entries that this server
-        lacks are lost; entries that only this server has are committed. Call the method on one
-        server only: the server with the most up-to-date log. The other servers must never restart
-        with their old data. The cluster keeps its ID, the remaining members keep their addresses
-        and metadata, and the former members that are not in `configuration` are recorded as
-        removed.
+        lacks are lost. Uncommitted entries in this server's log become committed. Call the method
+        on one server only: the server with the most up-to-date log. The other servers must never
+        restart with their old data. The cluster keeps its ID, the remaining members keep their
+        addresses and metadata, and the former members that are not in `configuration` are recorded
+        as removed (unless `Config.reuse_ids` is true).
 
         Raises:
             ValueError: This server cannot be the leader in `configuration`, or the configuration
@@ -678,13 +691,13 @@ class Raft:
 
         A proposal, a read, a membership change or a message from an active server wakes the group.
         Quiescent followers do not monitor the leader, so the driver must report a leader failure
-        with `unreachable`. A learner that restarts meanwhile discovers the leader when the group
-        wakes.
+        with `unreachable`. A learner that restarts while the group is quiescent discovers the
+        leader when the group wakes.
 
         Returns:
-            Whether this server is now quiescent. Only a leader can quiesce the group, and only if
-            nothing is pending, a quorum is reachable, and each member is up to date or reported
-            `unreachable`.
+            Whether this server is now quiescent. Only a leader with `Config.quiescence` enabled can
+            quiesce the group. Nothing may be pending, a quorum must be reachable, and each member
+            must be up to date or reported `unreachable`.
         """
         self._core.clock(now)
         core, leader = self._core, self._server.leader

@@ -7,7 +7,8 @@ state is never ahead of its log.
 
 A configuration takes effect when its entry is delivered. Quorums of consecutive configurations
 overlap, so an election is unsafe only if the candidate's configuration is at least two changes out
-of date. No candidate that is two changes out of date can win an election:
+of date. No such candidate can win an election. Consider two consecutive configuration entries, an
+earlier and a later one, neither of which has taken effect on the candidate:
 - a leader appends a configuration only after the previous one has taken effect on the leader, and
   is therefore committed;
 - the message that carries the later configuration entry therefore also reports the earlier
@@ -78,7 +79,7 @@ class Applying:
         self.apply()
 
     def apply(self) -> None:
-        """Queue the entries that are committed and locally durable for the application."""
+        """Queue for the application the entries that are committed and locally durable."""
         core, durability = self._core, self._durability
         upto, applied = core.commit, core.applied
         if upto > durability.index:  # noqa: PLR1730  # hot path: avoids a call of `min`
@@ -97,7 +98,7 @@ class Applying:
         self._applied()
 
     def _apply_up_to_configuration(self, upto: int) -> None:
-        """Deliver the entries up to index `upto`, or only up to the first configuration entry.
+        """Deliver the entries up to index `upto`, but stop after the first configuration entry.
 
         If a configuration entry is delivered, its configuration takes effect.
         """

@@ -55,10 +55,12 @@ class Core:
         nonce: A random number that is generated each time the server starts.
         role: Follower, pre-candidate, candidate or leader.
         leader: The leader of `term`, or None if it is not known.
-        leader_heard_at: Time of the last message from a leader, in seconds.
+        leader_heard_at: Time of the last contact from a leader, in seconds. Also set when this
+            server starts, becomes the leader, or wakes from quiescence as a follower.
         quiescent: Whether this server has stopped its heartbeats and timers because the cluster is
             idle.
-        down: Members that the driver reported as unreachable and that have sent nothing since.
+        down: Members that the driver reported as unreachable. A member leaves the set when it sends
+            a message or is reported as reachable.
         outputs: The queue that `poll` reads, oldest first. An item is an output, or a pair
             (function, argument) from which `poll` builds an output.
         stats: The server's counters.

@@ -9,7 +9,8 @@ waits for all writes that are pending at that moment. Other messages, notably a 
 
 A write that was issued before a log truncation does not make any entry at the truncated indexes
 durable. If an entry with the same index and term is appended again, the entry is durable only when
-the new write completes. This rule avoids an ABA problem.
+the new write completes. Otherwise, the completion of the old write could be mistaken for the
+completion of the new write (an ABA problem).
 
 Source: Raft paper figure 2 ("updated on stable storage before responding"); dissertation 10.2.1;
 etcd-io/raft's asynchronous storage writes. Deviation: etcd sends vote requests before the log that
@@ -38,9 +39,8 @@ class Durability:
     Attributes:
         index: The last log index that is durable on this server. Invariant: index <=
             log.last_index, except while a snapshot that replaces the log is being written.
-        snapshot_due: The snapshot received from a leader that is still being written, or None.
-            Entries after the snapshot cannot be delivered to the application until the snapshot is
-            durable.
+        snapshot_due: A leader's snapshot that this server is still writing, or None. Entries after
+            the snapshot cannot be delivered to the application until the snapshot is durable.
     """
 
     def __init__(self, core: Core, deliver: Callable[[Message], None]) -> None:
@@ -160,9 +160,9 @@ class Durability:
     def _take_back(self, index: int) -> None:
         """Stop treating entries after `index` as durable, even when pending writes complete.
 
-        Acknowledgements of entries that are waiting for a write stay queued. Acknowledgements of
-        earlier terms were already dropped, and the remaining acknowledgements cover entries of the
-        current leader, which never replaces its own entries.
+        Any acknowledgement that is waiting for a write stays queued, because it is still correct.
+        Acknowledgements from earlier terms were already dropped, and the remaining acknowledgements
+        cover entries of the current leader, which never replaces its own entries.
         """
         self.index = min(self.index, index)
         self._outstanding = deque(
@@ -230,8 +230,7 @@ class Durability:
         """Record that all writes up to and including `Persist(seq)` are durable.
 
         Returns:
-            The snapshot received from a leader that these writes made durable, or None if there is
-            no such snapshot.
+            The leader's snapshot, if these writes made such a snapshot durable; otherwise None.
 
         Raises:
             UnknownSequence: `seq` was never returned by `poll`.

@@ -81,10 +81,11 @@ class Elections:
 
         The election timer restarts with a new random timeout, even if the later term came from a
         candidate that this server does not vote for. This behaviour matches etcd. In the paper, the
-        timer keeps running. Restarting the timer gives the new term's candidate time to win, and
-        makes candidates that split the last vote choose new timeouts. A candidate cannot postpone
-        this server's campaign for long by causing timer restarts, because each restart requires a
-        new term and a successful pre-vote.
+        timer keeps running unless the server grants its vote. Restarting the timer gives the new
+        term's candidate time to win, and makes candidates that split the last vote choose new
+        timeouts. With `Config.pre_vote`, a candidate cannot postpone this server's campaign for
+        long by causing timer restarts, because each restart requires a new term and a successful
+        pre-vote.
         """
         core = self._core
         if core.role is LEADER:
@@ -220,8 +221,9 @@ class Elections:
     def _has_unapplied_configuration(self) -> bool:
         """Return whether a committed configuration has not yet taken effect on this server.
 
-        Under the previous configuration, this server might be elected while a majority of the new
-        configuration elects another server (etcd issue 12133).
+        A server must not campaign in that state: it might be elected under its outdated
+        configuration while a majority of the new configuration elects another server (etcd issue
+        12133).
         """
         core = self._core
         return core.log.has_configuration(core.applied + 1, core.commit)
@@ -341,7 +343,7 @@ class Elections:
         return core.leader is not None and silence < core.config.election_timeout
 
     def sticky_refusal(self, message: RequestVote | RequestPreVote) -> Refusal:
-        """Return why leader stickiness denies a candidate of a later term, or `Refusal.NONE`.
+        """Return why stickiness denies a vote to a candidate of a later term, or `Refusal.NONE`.
 
         Leader stickiness (dissertation 4.2.3) means that a server denies its vote while it is in
         contact with a leader. Stickiness does not apply to a request from the leader itself, or to
@@ -350,7 +352,7 @@ class Elections:
         If `Config.check_quorum` is false, stickiness is disabled for both votes and pre-votes. The
         reason is that a leader without check-quorum does not step down when it loses its quorum.
         With stickiness, the few servers still in contact with that leader would block a new
-        election. etcd makes the same exception, but dissertation 9.6 does not.
+        election. etcd also disables stickiness without check-quorum, but dissertation 9.6 does not.
         """
         core = self._core
         transfer = type(message) is RequestVote and message.transfer

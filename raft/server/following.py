@@ -106,8 +106,8 @@ class Following:
     def _is_sound(self, message: AppendEntries) -> bool:
         """Return whether a correct leader could have sent the entries in `message`.
 
-        The entries must begin at `prev_index + 1`, their terms must be from `prev_term` to the
-        message's term, and every configuration must have a voter.
+        The entries must begin at `prev_index + 1`, their terms must lie between `prev_term` and the
+        message's term inclusive, and every configuration must have a voter.
         """
         entries = message.entries
         runs, marks = entries.runs, entries.marks

@@ -3,7 +3,8 @@
 The network may lose a request or its response. If the network duplicates a request, the proposals
 are applied twice, unless the application uses `raft.sessions`.
 
-Source: Raft dissertation 6.2; etcd-io/raft (MsgProp). Deviation: every outcome is reported.
+Source: Raft dissertation 6.2; etcd-io/raft (MsgProp). Deviation: unlike etcd, this module reports
+the outcome of every forwarded batch.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from raft.server.leading import Leader
 
 
 class _Batch:
-    """The proposals of one `forward` call: their number, deadline and position in the log."""
+    """The proposals of one `forward` call: their count, deadline and position in the log."""
 
     __slots__ = ("count", "due", "ids", "leader")
 
@@ -47,7 +48,8 @@ class Forwarding:
         """Propose `payloads` locally or forward them to the leader; return the request number.
 
         Raises:
-            ProposalDropped: Forwarding is off, too many batches are pending, or no leader is known.
+            ProposalDropped: Forwarding is off, too many batches are pending, no leader is known, or
+                this server is the leader and `Leader.propose` drops the batch.
         """
         core = self._core
         if not core.config.forwarding:
@@ -123,7 +125,7 @@ class Forwarding:
                 self._finish_in_parts(number, ids)
 
     def _finish_in_parts(self, number: int, ids: LogIds) -> None:
-        """Report a forwarded batch of which another leader overwrote some or all entries.
+        """Report a forwarded batch whose entries another leader overwrote, partly or entirely.
 
         The entries that were not overwritten are reported as committed, and the rest as lost.
         """

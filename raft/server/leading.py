@@ -1,7 +1,7 @@
 """A leader's handling of proposals, membership changes, timers, transfers and quiescence.
 
-This module holds all leader-only state. A new `Leader` is created for each term won, so no state
-leaks from one leadership into the next.
+`Leader` holds a leader's replication progress, timers and lease. A new `Leader` is created for each
+term that this server wins, so none of that state leaks from one leadership into the next.
 
 Source: Raft paper 5.2 and 8; dissertation 3.10, 4.1 to 4.3 and 6.2.
 """
@@ -92,7 +92,8 @@ class Leader:
         Raises:
             ProposalDropped: Leadership is being transferred, or the entries that are not yet
                 applied would exceed `Config.uncommitted_entries_max` or
-                `Config.uncommitted_size_max`.
+                `Config.uncommitted_size_max`. These two limits are not checked if the whole log is
+                applied.
         """
         core, log = self._core, self._core.log
         if core.applied < log.last_index or self._transfer.to is not None:
@@ -217,8 +218,8 @@ class Leader:
     def _ask_to_take_over(self, heirs: list[Progress]) -> None:
         """Ask the follower in `heirs` that was sent the most entries to campaign immediately.
 
-        The follower is first sent the remaining entries, because the other servers vote only for a
-        candidate whose log is at least as up to date as theirs.
+        The follower is first sent its remaining entries, as far as flow control allows, because the
+        other servers vote only for a candidate whose log is at least as up to date as theirs.
         """
         heir = max(heirs, key=lambda peer: peer.next)
         self.replication.flush(heir)
@@ -347,7 +348,8 @@ class Leader:
         """Stop the heartbeats if the cluster is idle; return whether they were stopped.
 
         The cluster is idle if no work is pending, a quorum is reachable, and all reachable members
-        are up to date.
+        are up to date. The heartbeats continue if `Config.quiescence` is false, if the
+        configuration is joint, or if a follower with a higher priority may take over.
         """
         core = self._core
         peers = [peer for peer in self.replication.peers.values() if peer.id not in core.down]

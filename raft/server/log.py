@@ -31,7 +31,8 @@ ENTRY_OVERHEAD = 48
 class Log:
     """The consecutive log entries that are in memory.
 
-    The entry before the first one is called the base. Only the base's index and term are stored.
+    The entry before the first one is called the base. The log stores the base's index and term, but
+    not its payload.
 
     Attributes:
         base_index: Index before the first entry in memory; 0 if nothing was compacted.
@@ -105,10 +106,10 @@ class Log:
         return found.between(first, first + max(fitting, 1) - 1)
 
     def base_within(self, first: int, last: int, size_max: int) -> int:
-        """Return the index up to which to compact so that at most `size_max` bytes remain.
+        """Return a compaction index that keeps at most `size_max` bytes of entries up to `last`.
 
-        The result is the lowest index, from `first` to `last`, such that the entries after that
-        index and up to `last` have at most `size_max` bytes. An entry's size is its payload size
+        The result is the lowest index between `first` and `last` such that the entries after that
+        index, up to `last`, total at most `size_max` bytes. An entry's size is its payload size
         plus `ENTRY_OVERHEAD`.
         """
         begin = first - self.base_index
@@ -220,7 +221,8 @@ class Log:
         """Return (index, term) of the last entry with index <= `index` and term <= `term`.
 
         The result is the highest index at which this log can match a log that has `term` at
-        `index`. The returned term is 0 if the entry is compacted.
+        `index`. If `index` is below the base, the result is `(index, 0)`. If even the base has a
+        term above `term`, the search stops at the base.
         """
         index = min(index, self.last_index)
         found = self.term_at(index)

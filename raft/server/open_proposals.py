@@ -16,7 +16,7 @@ from raft.server.core import Core
 
 
 class OpenProposals:
-    """Entries that this server proposed as a former leader, and whose outcome is still unknown.
+    """Entries that this server proposed while it was the leader, and whose outcome is unknown.
 
     Attributes:
         ranges: The entries' positions, as one range per term.
@@ -45,7 +45,7 @@ class OpenProposals:
     def _decide(self, ids: LogIds) -> None:
         """Report the lost entries of `ids`, and continue to track the undecided entries.
 
-        All entries after a lost entry are lost too.
+        If one entry of `ids` is lost, all later entries of `ids` are lost too.
         """
         core, applied = self._core, self._core.applied
         term_at = core.log.term_at
@@ -67,8 +67,9 @@ class OpenProposals:
     def expire(self) -> None:
         """Emit `ProposalsExpired` for all tracked entries, and stop tracking them.
 
-        A server that was removed from the cluster is sent no more entries, so it would never learn
-        the outcome.
+        This method is called when this server appears to have been removed from the cluster. A
+        removed server is sent no more entries, so it would never learn the outcome of its
+        proposals.
         """
         ranges, self.ranges = self.ranges, []
         for ids in ranges:

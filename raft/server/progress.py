@@ -39,12 +39,14 @@ class Progress:
             paper's matchIndex). Invariant: match < next.
         next: Index of the next entry to send (nextIndex).
         state: The replication state: PROBE, REPLICATE or SNAPSHOT.
-        paused: Whether sending is paused until the follower responds to the last `AppendEntries`;
-            used only in the PROBE state.
+        paused: Whether sending entries is paused until the follower responds to the last
+            `AppendEntries` or to a heartbeat; used only in the PROBE state.
         probe_due: Whether to send an `AppendEntries` even if there are no new entries, because the
             last responses may have been lost.
         sent_commit: The last commit index that was sent to the follower.
-        heard_at: Time of the follower's last response in this term, in seconds.
+        heard_at: Time of the follower's last response in this term, in seconds. Also set when this
+            record is created, and when the leader wakes from quiescence unless the follower was
+            reported as unreachable.
         round: The latest heartbeat round that the follower acknowledged.
         round_due: The round number of the next heartbeat to this follower; 0 if no heartbeat is
             waiting to be sent.
@@ -54,12 +56,12 @@ class Progress:
         inflight_size: Total size of the entries in the unacknowledged messages, in bytes.
         queued: Whether `intent` is in the output queue.
         gone: Whether this server is no longer the leader, or the follower was removed from the
-            cluster. In either case, nothing more is sent to the follower.
+            cluster. In either case, `intent` builds no more messages.
         intent: The reusable output queue item that builds the next message to this follower when
             the item is polled.
         sending: The snapshot transfer in progress; used only in the SNAPSHOT state.
-        snapshot_index: Index of the last snapshot sent to the follower; 0 once the follower has
-            caught up.
+        snapshot_index: Index of the last snapshot sent to the follower; reset to 0 when a
+            compaction finds that the follower has caught up.
         rejected_size: Size in bytes of the last snapshot that the follower rejected. None if the
             follower has rejected no snapshot, or has since entered REPLICATE.
         is_regressed: Whether the follower reported that it lost entries and does not vote.
@@ -191,7 +193,7 @@ class Progress:
         self.next = self.match + 1
 
     def send_snapshot(self, sending: Any, index: int) -> None:
-        """Enter SNAPSHOT to send a snapshot that ends at `index` instead of entries."""
+        """Enter SNAPSHOT: instead of entries, send the snapshot that ends at `index`."""
         self._enter(SNAPSHOT)
         self.next = index + 1
         self.sending = sending

@@ -1,6 +1,7 @@
 """Linearizable reads that need no log entry, using ReadIndex or leases.
 
-This module holds the pending reads of the local application and, on a leader, of followers.
+This module holds the local application's pending reads. On a leader, it also holds the followers'
+pending reads.
 
 A read is linearizable at a leader's commit index if a quorum confirms that server's leadership
 after the read began. The leader therefore records its commit index as the read index, and starts a
@@ -9,18 +10,19 @@ round. The read may proceed once a quorum has acknowledged the round and the ind
 leader does not know the commit index until it has committed an entry of its own term, even in a
 single-server cluster.
 
-A follower's `ReadIndex` request itself confirms the leadership on that follower's behalf: the
-request is sent after the read began, and carries the follower's term. If that term is the leader's
-term, and the two servers are a quorum, the leader responds without a heartbeat round. With three
-voters, a follower's read therefore takes two messages instead of six.
+A follower's `ReadIndex` request can take the place of that follower's heartbeat response, because
+the request is sent after the read began and carries the follower's term. If that term is the
+leader's term, and the two servers are a quorum, the leader responds without a heartbeat round. With
+three voters, a follower's read therefore takes two messages instead of six.
 
 A read is retried when the leader changes or a response may have been lost, so it fails only by
 timing out.
 
-Source: Raft dissertation 6.4; etcd-io/raft read_only.go. Deviations: rounds are numbered by the
-leader, so that a response to an earlier request cannot confirm a later one (etcd issue 20418); even
-the leader of a single-server cluster first commits an entry of its own term; and etcd always starts
-a heartbeat round for a follower's request.
+Source: Raft dissertation 6.4; etcd-io/raft read_only.go. This module deviates from etcd in three
+ways. The leader numbers the rounds, so that a response to an earlier request cannot confirm a later
+request (etcd issue 20418). Even the leader of a single-server cluster commits an entry of its own
+term before it serves a read. A follower's request may need no heartbeat round, whereas etcd always
+starts one.
 """
 
 from __future__ import annotations
@@ -72,7 +74,8 @@ class Reads:
         """Begin a linearizable read, and return the request number that identifies the read.
 
         Raises:
-            ReadRefused: Too many reads are pending, or lease reads are disabled.
+            ReadRefused: Too many reads are pending, or `lease` is true although
+                `Config.lease_reads` is false.
         """
         core, leader = self._core, self.leader
         if lease and not core.config.lease_reads:
@@ -125,8 +128,9 @@ class Reads:
     def _request(self, number: int) -> ReadIndex:
         """Return a request for a read index.
 
-        A server that lost part of its disk may have forgotten a later term, so such a server sends
-        term 0. The leader does not count a request with term 0 as a confirmation of its leadership.
+        A server that lost acknowledged entries may also have lost the record of a later term, so
+        such a server sends term 0. The leader does not count a request with term 0 as a
+        confirmation of its leadership.
         """
         core = self._core
         assert core.leader is not None
@@ -197,8 +201,9 @@ class Reads:
     def on_heartbeat(self) -> None:
         """Resend the `ReadIndex` requests that the leader rejected or has not responded to.
 
-        A request without a response is resent after half an election timeout. The request keeps its
-        number, so a late response is still valid.
+        A request without a response is resent after half an election timeout. Such a request keeps
+        its number, so a late response is still valid. The reads of a rejected request are sent in a
+        new request.
         """
         core = self._core
         self._ask()

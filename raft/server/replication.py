@@ -5,7 +5,8 @@ This module holds the followers' progress, builds their messages and applies the
 Messages are built lazily. The output queue holds one placeholder (an "intent") for each follower
 that is due to receive entries, a commit index or a heartbeat. The follower's message is built only
 when the driver calls `poll` and the placeholder reaches the front of the queue. A thousand
-proposals between two polls therefore become one message per follower.
+proposals between two polls therefore become one message per follower, if they fit within the limits
+on one message.
 
 Source: Raft paper 5.3, 5.4.2 and figure 2 (rules for leaders); dissertation 10.2.1; etcd-io/raft
 raft.go for the handling of each response.
@@ -84,7 +85,8 @@ class Replication:
         """Update `peers` to match the current cluster configuration.
 
         Replication to a new member starts at `next_index`. A removed member is sent a final
-        heartbeat once its log contains the configuration entry that removes the member.
+        heartbeat if it acknowledges, or has already acknowledged, the configuration entry that
+        removes the member.
         """
         core = self._core
         configuration, before = core.configuration, self.peers
@@ -134,7 +136,7 @@ class Replication:
         return quorum_reached(rounds)
 
     def quorum_heard_at(self) -> float:
-        """Return the latest time at or after which a quorum of voters has responded.
+        """Return the latest time T such that a quorum of voters has responded at T or later.
 
         The time is in seconds on the driver's clock. The leader counts as having responded just
         now.
@@ -532,7 +534,8 @@ class Replication:
     def on_reload(self, before: Config) -> None:
         """Apply the flow control limits of a reloaded `Config`; `before` is the old `Config`.
 
-        A follower whose messages in flight exceed the new limits returns to the PROBE state.
+        A follower whose messages in flight exceed the new count limit, or reach the new size limit,
+        returns to the PROBE state.
         """
         config = self._core.config
         if _window(config) != _window(before):

@@ -3,10 +3,10 @@
 In one round, the leader sends a heartbeat to every follower. This module numbers the rounds of a
 term, records when each round began, and tracks the leader's read lease.
 
-Each heartbeat carries its round number, and each response echoes that number. A response therefore
-proves that its sender followed this leader at some time after the round began. Responses from a
-quorum confirm leadership for the reads that began before the round, and give the leader a lease
-that is measured from the round's start.
+Each heartbeat of a round carries the round's number, and each response echoes that number. A
+response therefore proves that its sender followed this leader at some time after the round began.
+Responses from a quorum confirm leadership for the reads that began before the round, and give the
+leader a lease that is measured from the round's start.
 
 Source: Raft dissertation 6.4 and 6.4.1. As in the dissertation, a lease starts when the round
 begins. In etcd-io/raft, the lease starts when the round is acknowledged.
@@ -82,7 +82,7 @@ class Rounds:
         self._confirmed(confirmed)
 
     def answered(self) -> None:
-        """Call `confirm` after a heartbeat response, if any round still lacks a quorum."""
+        """After a heartbeat response, call `confirm` if a round still awaits confirmation."""
         if self._times:
             self.confirm()
 
@@ -104,8 +104,8 @@ class Rounds:
     def end_leases(self) -> None:
         """Disable leases for the rest of this term, because of a leadership transfer.
 
-        Voters grant a transferee's vote request despite the lease, and a delayed `TimeoutNow` can
-        start that election at any later time.
+        Voters grant the vote request of a transfer's target despite the lease. Even after the
+        transfer has timed out, a delayed `TimeoutNow` can make the target start an election.
         """
         self._lease_void = True
 
