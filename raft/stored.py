@@ -55,7 +55,8 @@ class SnapshotFile:
     """Describes the file that holds a streamed snapshot's data; the storage manages the file.
 
     Attributes:
-        name: Identifies the file: up to 100 letters, digits, hyphens and underscores.
+        name: Identifies the file: up to 100 ASCII letters, digits, hyphens and underscores,
+            beginning with a letter or a digit.
         size: The size of the data, in bytes.
         checksum: The CRC-32 of the data.
     """
@@ -116,7 +117,7 @@ class _NotTheState(bytes):
 
 @frozen
 class Snapshot:
-    """The application's state after a prefix of the log. The snapshot replaces that prefix.
+    """The application's state after applying a prefix of the log, which the snapshot replaces.
 
     Attributes:
         index: Last index that the snapshot covers.

@@ -248,8 +248,8 @@ class Server:
         """Handle a message that this server sent to itself, if the message's term is current.
 
         The message's term should always be current, because a term change discards all messages
-        that are waiting for a disk write. The check remains because it is cheap, and because a vote
-        counted in another term could elect two leaders.
+        that are waiting for a disk write. The term is checked anyway because the check is cheap,
+        and because a vote counted in another term could elect two leaders.
         """
         if self.admit(message):  # pragma: no branch  # see above
             HANDLERS[type(message)](self, message)
@@ -287,8 +287,8 @@ class Server:
     def _answer_from_the_past(self, message: Message) -> None:
         """Send the current term to a stale leader or candidate; ignore other stale messages.
 
-        The response makes a stale leader step down. Without the response, a server whose term is
-        ahead of the leader's term might never rejoin the cluster (etcd issue 8501).
+        The response makes a stale leader step down. Without the response, this server would keep
+        ignoring that leader, and might never rejoin the cluster (etcd issue 8501).
         """
         core = self.core
         if isinstance(message, (RequestVote, RequestPreVote)):
@@ -414,9 +414,10 @@ class Server:
         core, elections = self.core, self.elections
         core.down.intersection_update(core.configuration.members)
         if core.regressed and core.id not in core.configuration.all_voters:
-            # A learner gets the whole log again, and votes once a configuration makes it a voter
-            # again. The server may have lost the record of its vote in this term, so it does not
-            # vote again in this term.
+            # This server lost log entries and is no longer a voter. As a learner it receives the
+            # missing entries, and it votes once a configuration makes it a voter again. The server
+            # may have lost the record of its vote in this term, so it does not vote again in this
+            # term.
             core.voted_for = core.voted_for or core.leader or core.id
             core.regressed = False
             self.durability.changed()
@@ -462,7 +463,8 @@ class Server:
     def reachable(self, peer: str) -> None:
         """Record that `peer` is reachable.
 
-        If `peer` was recorded as unreachable, a quiescent leader wakes to replicate to `peer`.
+        If this server is a quiescent leader and `peer` was recorded as unreachable, this server
+        wakes to replicate to `peer`.
         """
         core = self.core
         if peer in core.down:
@@ -479,7 +481,7 @@ class Server:
         """Return whether a message must wake a quiescent server.
 
         A message from a later term always wakes the server, because the leader that quiesced the
-        group has been replaced.
+        group may have been replaced, or another server is trying to replace that leader.
         """
         if message.term > self.core.term:
             return True

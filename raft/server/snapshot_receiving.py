@@ -1,9 +1,9 @@
 """Receiving a snapshot: collect its chunks, verify it, and replace the log with it.
 
-This module holds the chunks received so far; a crash or a different snapshot discards them. A
-server whose storage streams snapshots does not collect the snapshot in memory. Such a server writes
-each chunk to a file and responds once the chunk is durable, so the leader sends no faster than the
-receiver's disk writes.
+This module holds the chunks received so far. The chunks are discarded if the server crashes or
+starts to receive a different snapshot. A server whose storage streams snapshots does not collect
+the snapshot in memory. Such a server writes each chunk to a file and responds once the chunk is
+durable, so the speed of the receiver's disk limits the leader's sending rate.
 
 Source: Raft paper section 7 and figure 13 (InstallSnapshot); etcd-io/raft raft.go restore. Unlike
 in etcd, a server accepts a snapshot even if the server is not a member of the snapshot's
@@ -112,8 +112,9 @@ class SnapshotReceiving:
                 break
             chunk = early.pop(self.offset)
         if early:
-            # Drop chunks with different boundaries, which come from another leader or from before a
-            # reload. The leader sends these bytes again.
+            # Drop buffered chunks that begin before the new offset. Such chunks have different
+            # boundaries, because they come from another leader or from before a `Config` reload.
+            # The leader sends the missing bytes again.
             self._early = {at: later for at, later in early.items() if at > self.offset}
 
     def _store(self, chunk: bytes) -> None:
@@ -135,7 +136,7 @@ class SnapshotReceiving:
         )
 
     def on_applied(self) -> None:
-        """Discard a partly received snapshot if this server has applied the log up to its index."""
+        """Discard a partly received snapshot if this server has applied all of its entries."""
         if self._identity[0] <= self._core.applied:
             self._forget()
 
@@ -186,7 +187,7 @@ class SnapshotReceiving:
         core.commit = snapshot.index
 
     def _answer(self, message: InstallSnapshot, offset: int, *, refused: bool = False) -> None:
-        """Respond to the leader that `offset` bytes of the snapshot have been received.
+        """Send the leader a response that acknowledges `offset` bytes of the snapshot.
 
         If `refused` is true, the response rejects the whole snapshot.
         """

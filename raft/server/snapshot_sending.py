@@ -20,9 +20,10 @@ class SnapshotSending:
     """The transfer of one snapshot to one follower.
 
     Attributes:
-        file: The file with the snapshot's data; None if the data is in memory.
+        file: The file with the snapshot's data; None if the data is in memory, or if the follower
+            is a witness and so receives no data.
         index: Last index that the snapshot covers.
-        size: The snapshot's size in bytes.
+        size: Number of bytes to send: the snapshot's size, or 0 for a witness.
         acked: Number of bytes that the follower has acknowledged.
         sent: Number of bytes sent. Invariant: acked <= sent <= size.
     """
@@ -83,12 +84,12 @@ class SnapshotSending:
         )
 
     def acknowledged(self, offset: int, now: float) -> bool:
-        """Record that the receiver has `offset` bytes; return whether a chunk may be due.
+        """Record that the receiver has `offset` bytes; return whether to try sending a chunk.
 
         An offset below `acked` means that the receiver lost data in a crash. An offset equal to
-        `acked` means that the next chunk was lost. Reordered responses can resemble either case,
-        and every resent chunk causes another response. A chunk is therefore resent at most once per
-        heartbeat interval.
+        `acked` means that the next chunk was lost. However, a reordered response can falsely
+        suggest either loss, and every resent chunk causes another response. To avoid a loop of
+        resends, a chunk is resent at most once per heartbeat interval.
         """
         if not 0 <= offset <= self.size:
             return False
@@ -108,11 +109,11 @@ class SnapshotSending:
     def retry(self, now: float) -> bool:
         """Prepare to resend chunks that appear to be lost.
 
-        A chunk appears to be lost if the receiver reported it as missing, or if the transfer has
-        made no progress for an election timeout.
+        A chunk appears to be lost if the receiver reported it as missing, or if the receiver has
+        not responded to any chunk for an election timeout.
 
-        The leader calls this method for each heartbeat response. The result is whether there may be
-        a chunk to send.
+        The leader calls this method for each of the receiver's heartbeat responses. The result is
+        whether there may be a chunk to send.
         """
         if self._stuck_at is not None:
             return self.acknowledged(self._stuck_at, now)

@@ -3,8 +3,9 @@
 This module decides when a file may be deleted.
 
 A file is needed while it holds the current snapshot, while it is being sent to a follower, and
-while the application may be restoring it. The deletion is requested no earlier than the `Persist`
-that stores the next snapshot, so the stored snapshot never refers to a deleted file.
+while the application may be restoring it. A file's deletion is requested in the `Persist` that
+stores the next snapshot or in a later `Persist`, so the stored snapshot never refers to a deleted
+file.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The two conditions under which a leader gives up leadership voluntarily.
+"""Detects when a leader should hand over leadership because of its disk or its priority.
 
 At every heartbeat, the leader checks whether its disk has stalled, and whether a follower has a
 higher election priority.
@@ -43,8 +43,9 @@ class DiskWatch:
         """Return whether the leader's disk has stalled.
 
         The disk has stalled if it lacks committed entries and has finished no write for
-        `Config.disk_timeout` seconds. While a snapshot is being written, the timeout is extended by
-        the time that the snapshot takes at `SNAPSHOT_RATE_MIN`.
+        `Config.disk_timeout` seconds. While a snapshot from `compact` is being written, the timeout
+        is extended by the time needed to write that snapshot at `SNAPSHOT_RATE_MIN` bytes per
+        second.
         """
         core, durability = self._core, self._durability
         if durability.index >= core.commit:
@@ -63,7 +64,8 @@ class Preference:
         # The best follower at the last heartbeat, and the time at which it became the best.
         self._candidate: Progress | None = None
         self._since = 0.0
-        # The commit index at the last heartbeat. A follower that keeps up has reached it by now.
+        # The commit index at the last heartbeat. A follower keeps up if its match index has reached
+        # this index by the next heartbeat.
         self._commit = 0
         self._wait_timeouts = STABLE_TIMEOUTS
 

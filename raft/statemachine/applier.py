@@ -28,9 +28,11 @@ class Application(Protocol):
       in one transaction with all of the application's changes since the previous checkpoint.
       `load_checkpoint` returns the last committed checkpoint, or None.
     - `snapshot_chunks() -> Iterable[bytes]` and `restore_chunks(chunks: Iterator[bytes]) -> None`
-      replace `snapshot` and `restore` for a state that is larger than memory. `restore_chunks` may
-      receive the bytes split differently than `snapshot_chunks` yielded them. If the snapshot is
-      damaged, the iterator `chunks` raises an exception before yielding its last chunk.
+      replace `snapshot` and `restore` for a state that is larger than memory. Such a state also
+      needs a `raft.wal.StreamingStorage`; otherwise the chunks are joined in memory.
+      `restore_chunks` may receive the bytes split differently than `snapshot_chunks` yielded them.
+      If the snapshot is damaged, the iterator `chunks` raises an exception before yielding its last
+      chunk.
     """
 
     def apply(self, index: int, command: bytes, /) -> bytes | None:
@@ -59,8 +61,8 @@ class ChunkedApplication(Protocol):
 class Applier(SessionState):
     """Calls an application for each task, and executes a retried command only once.
 
-    An applier shares no state with its `ReplicatedStateMachine`, so it may run on another thread.
-    An applier can also be used wherever a `raft.testing.Application` is expected.
+    An applier shares no state with its `ReplicatedStateMachine`, so the applier may run on another
+    thread. An applier can also be used wherever a `raft.testing.Application` is expected.
 
     Args:
         application: The application. The application must be in its initial state, unless it stores
@@ -105,8 +107,8 @@ class Applier(SessionState):
         """Run a task and return the result to pass to `ReplicatedStateMachine.finished`.
 
         If the application's `query` raises, the exception is returned as the result, and only the
-        query fails. Any other exception propagates; the application's state is then undefined, and
-        the server must stop.
+        query fails. An exception from any other task propagates; the application's state is then
+        undefined, and the server must stop.
 
         Raises:
             ValueError: An earlier task was skipped or has failed.
@@ -189,7 +191,8 @@ class Applier(SessionState):
     def _apply_all(self, entries: Entries) -> tuple[object, ...]:
         """Apply the entries after `self.index`; return one result for each command in `entries`.
 
-        The result is None for a command that the application's state already includes.
+        The result is None for a command that the application's state already includes, and for a
+        command from `propose_internal`.
         """
         self._check_reached(entries.first_index - 1)
         included = self.index

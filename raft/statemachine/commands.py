@@ -1,9 +1,10 @@
 """Tracks each command that is submitted at this server until the command completes or fails.
 
-The server is a client of `raft.sessions`: it registers one session and sends every command in that
-session, so a retried command is executed once. The server obtains each result when it applies the
-entry locally, and recognizes its own entries by comparing their payloads with the payloads that it
-sent. The leader therefore does not send results.
+The server is a client of `raft.sessions`: it registers a session and sends its commands in that
+session, so a retried command is executed at most once. If the session expires, the server registers
+a new session. The server obtains each result when it applies the entry locally, and recognizes its
+own entries by comparing their payloads with the payloads that it sent. The leader therefore does
+not send results.
 
 Source: Raft dissertation 6.2 (routing requests to the leader) and 6.3 (sessions).
 """
@@ -65,7 +66,7 @@ class Commands:
         self._rng = rng
         self._emit = emit
         self.pending: OrderedDict[int, _Command] = OrderedDict()
-        # Commands that wait for a session, or for room in the session's window.
+        # Commands that wait for a session, or for the session to have fewer commands in flight.
         self._queued: OrderedDict[int, _Command] = OrderedDict()
         self._sent: dict[bytes, _Command] = {}
         self._session: Session | None = None
@@ -83,7 +84,7 @@ class Commands:
     def send(self, now: float) -> None:
         """Send queued commands to the leader, up to the session's limit on commands in flight.
 
-        If there is no client session yet, propose its registration instead.
+        If commands are queued but there is no client session, propose a `Register` request instead.
         """
         session = self._session
         if session is None:

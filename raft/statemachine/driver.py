@@ -29,8 +29,9 @@ def pump(
     """Fire the server's due timers and process all of its outputs.
 
     Call `pump` after one or more calls of `receive`, `submit` or another method that changes the
-    server, and at the time that `server.next_timeout()` returns. The call blocks while the storage
-    writes. If the call raises, stop the server and restart it from its storage.
+    server. Also call `pump` when the deadline from `server.next_timeout()` is reached. The call
+    blocks while the storage writes. If the call raises, stop the server and restart it from its
+    storage.
 
     Args:
         server: The server.
@@ -40,8 +41,8 @@ def pump(
         storage: The server's durable log. If None, nothing is stored, so the server must never
             restart under the same id.
         handle: Called with each output that is not a message, a `Persist` or a request outcome.
-            These outputs are the events of `Raft` and, unless `server` is an `InlineStateMachine`,
-            the tasks.
+            These outputs include the events of `Raft`. Unless `server` is an `InlineStateMachine`,
+            they also include the tasks and each `SnapshotChunkRequested`.
 
     Returns:
         The `RequestCompleted` and `RequestFailed` outputs of this call, in the order of emission.

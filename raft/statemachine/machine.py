@@ -76,10 +76,11 @@ class ReplicatedStateMachine:
     """One server of a replicated service, with the same sans-I/O interface as `Raft`.
 
     The driver, which is the code that performs the I/O, takes outputs from `poll`. The driver sends
-    each `SendMessage`, and writes each `Persist` and then calls `persisted`. The driver also runs
-    the `Task` outputs in order, and calls `finished` after each task. Every accepted request ends
-    with one `RequestCompleted` or `RequestFailed`. `poll` also returns the events of `Raft`, which
-    the driver may ignore.
+    each `SendMessage`. The driver writes each `Persist` to disk, and calls `persisted` once the
+    write is durable. The driver also runs the `Task` outputs in order, and calls `finished` after
+    each task. Every accepted request ends with one `RequestCompleted` or `RequestFailed`. `poll`
+    also returns the events of `Raft`, which the driver may ignore. If snapshots are streamed, the
+    driver must respond to each `SnapshotChunkRequested` by calling `snapshot_chunk_read`.
 
     Args:
         id: The server's id. A server that lost its disk must use a new id.
@@ -90,10 +91,11 @@ class ReplicatedStateMachine:
         settings: The snapshot policy, timeouts and limits.
         initial: The members of a new cluster, given as a list of voter IDs, as a mapping from voter
             IDs to addresses, or as a `Configuration`. The argument is ignored unless `stored` is
-            empty, so the cluster's first members can pass the same value at every start. Leave it
-            empty for a server that joins later.
+            empty, so the cluster's first members can pass the same value at every start. Leave
+            `initial` empty for a server that joins later.
         snapshot_due: A function without side effects that decides when to take a snapshot. If
-            given, it is called instead of `Settings.is_snapshot_due`.
+            given, the function is called instead of `Settings.is_snapshot_due`, with the same
+            arguments.
 
     Attributes:
         raft: The server's `Raft`, for queries such as `leader` and `status()`. Never call its
@@ -139,7 +141,8 @@ class ReplicatedStateMachine:
         self._snapshot_index = self._snapshot_size = 0
         self._is_witness = id in raft.configuration.witnesses
         # The seed includes the last log position. If an earlier process of this server applied an
-        # entry, the position has changed, so that entry's nonce is not generated again.
+        # entry with a nonce, the position has changed since that process started, so this process
+        # generates different nonces.
         position = (raft.term, raft.last_index, raft.term_at(raft.last_index))
         nonces = Random(f"{rng.getrandbits(64)} {id} {now} {position}")
         emit, self._outbox = self._outputs.append, Outbox(raft)
@@ -169,7 +172,8 @@ class ReplicatedStateMachine:
         """Remove and return the oldest queued output; return None if the queue is empty."""
         if self._outputs:
             return self._outputs.popleft()
-        # Raft is polled only now, so that its messages and writes are as large as possible.
+        # Raft is polled only when the queue is empty, so that Raft can batch as much as possible
+        # into each message and write.
         output = self.raft.poll()
         if output is None or type(output) is SendMessage:
             return output
@@ -203,7 +207,9 @@ class ReplicatedStateMachine:
     def receive(self, message: Message | bytes, now: float) -> None:
         """Handle a peer's message, given as an object or as bytes from `raft.codec.encode`.
 
-        Bytes that are not a message are dropped and reported by `MessageRejected`.
+        Bytes that are not a message are dropped and reported by `MessageRejected`. While more than
+        `Settings.unapplied_max` committed entries are waiting to be applied, `AppendEntries` and
+        `Propose` messages are dropped silently.
         """
         now = self._clock(now)
         if isinstance(message, bytes):
@@ -260,7 +266,8 @@ class ReplicatedStateMachine:
             now: The current time.
 
         Raises:
-            ValueError: The task was already reported, or an earlier task has not been reported yet.
+            ValueError: The task was already reported, or the task is an `Apply` and an earlier
+                `Apply` or `Restore` has not been reported yet.
             TypeError: `task` or `result` has the wrong type.
         """
         now = self._clock(now)
@@ -286,11 +293,12 @@ class ReplicatedStateMachine:
     # --- requests
 
     def submit(self, command: bytes, now: float, *, context: Any = None) -> int:
-        """Submit a command, which every server executes exactly once if it is committed.
+        """Submit a command for the servers to execute. Each server executes it at most once.
 
-        Any server accepts commands, unless `Settings.forwarding` is false. The server forwards the
-        command to the leader and retries until `Settings.request_timeout` expires. Commands that
-        are pending at the same time may be executed in any order.
+        Any server accepts commands, unless `Settings.forwarding` is false. At a witness, however,
+        the request fails. The server forwards the command to the leader and retries until
+        `Settings.request_timeout` expires. Commands that are pending at the same time may be
+        executed in any order.
 
         Args:
             command: The argument of the application's `apply`.
@@ -303,7 +311,8 @@ class ReplicatedStateMachine:
         Raises:
             ProposalDropped: The command is too large, too many commands are pending, or this server
                 is the leader and more than `Settings.unapplied_max` committed entries are waiting
-                to be applied.
+                to be applied. The subclass `NotLeader` is raised if `Settings.forwarding` is false
+                and this server is not the leader.
         """
         _check_bytes(command, "command")
         if len(command) + ENTRY_OVERHEAD > self.raft.config.payload_size_max:
@@ -324,7 +333,8 @@ class ReplicatedStateMachine:
 
         The query sees the effect of every command that completed before this call.
 
-        The request fails if no leader confirms the read within `Config.read_timeout`.
+        The request fails if no leader confirms the read within `Config.read_timeout`, if the
+        application's `query` raises an exception, or if this server is a witness.
 
         Args:
             query: The argument of the application's `query`.
@@ -401,8 +411,8 @@ class ReplicatedStateMachine:
     ) -> int:
         """Add a server as a learner, and promote it to a voter once it has caught up.
 
-        Any server accepts the request, unless `Settings.forwarding` is false. The request completes
-        when `server` is a voter.
+        Any server accepts the request, unless `Settings.forwarding` is false. At a witness,
+        however, the request fails. The request completes when `server` is a voter.
 
         Args:
             server: The id of the new server, or of a member whose address or metadata is to change.
@@ -415,14 +425,16 @@ class ReplicatedStateMachine:
             The request number.
 
         Raises:
-            ProposalDropped: Too many membership changes are pending.
+            ProposalDropped: Too many membership changes are pending, or `Settings.forwarding` is
+                false and this server is not the leader (`NotLeader`).
         """
         return self._request_membership(Goal(server, True, address, metadata), context, now)
 
     def remove_server(self, server: str, now: float, *, context: Any = None) -> int:
         """Remove a server from the cluster, and return the request number.
 
-        Any server accepts the request, unless `Settings.forwarding` is false.
+        Any server accepts the request, unless `Settings.forwarding` is false. At a witness,
+        however, the request fails.
         """
         return self._request_membership(Goal(server, False), context, now)
 

@@ -1,11 +1,12 @@
 """Requests to add a server to the cluster or to remove a server.
 
-Any server accepts these requests, and a request is retried when the leader changes.
+Any server except a witness can submit these requests. If `Settings.forwarding` is false, only the
+leader can. A request is retried when the leader changes.
 
 A request is sent to the leader as a log entry. The leader of that entry's term then makes the
 configuration changes: it adds a new server as a learner, and promotes the learner once it has
 caught up. The requesting server resends the entry until its own cluster configuration reflects the
-requested change.
+requested change, or until the request fails or times out.
 
 Source: Raft dissertation 4.2.1.
 """
@@ -63,7 +64,7 @@ class Goal:
         UpdateMember(self.server, address=self.address, metadata=self.metadata)
 
     def encode(self, nonce: bytes) -> bytes:
-        """Return the log entry that requests this goal."""
+        """Return the payload of the log entry that requests this goal."""
         return MEMBERSHIP + nonce + bytes(msgpack.packb(astuple(self)))
 
     @classmethod
@@ -76,7 +77,7 @@ class Goal:
             return None
 
     def next_step(self, configuration: Configuration) -> SingleChange | None:
-        """Return the next configuration change needed to add, update or remove `server`.
+        """Return the next configuration change needed to add, update, promote or remove `server`.
 
         The result is None if `configuration` already has the requested membership.
         """
@@ -96,9 +97,9 @@ class _Request:
     """A membership request that was submitted at this server.
 
     Attributes:
-        is_committed: Whether the request's entry was applied on this server. Until then, this
-            server's configuration may be out of date, so it cannot show whether the request has
-            succeeded.
+        is_committed: Whether the request's entry was applied on this server. Until the entry is
+            applied, this server's configuration may be out of date, and so cannot show whether the
+            request has succeeded.
     """
 
     number: int
@@ -218,7 +219,10 @@ class Membership:
         return readiness is Readiness.READY
 
     def _refusal(self, step: SingleChange) -> str:
-        """Return why the current configuration forbids the change `step`, or "" if it does not."""
+        """Return why the current configuration forbids the change `step`, or "" if it does not.
+
+        The result is also "" while the configuration is joint, because that state is temporary.
+        """
         configuration = self._raft.configuration
         try:
             configuration.successor(Change([step]), reuse_ids=self._raft.config.reuse_ids)
@@ -233,7 +237,8 @@ class Membership:
             if step is None:
                 return RequestCompleted(request.number, None, request.context)
             if refusal := self._refusal(step):
-                # A repeated entry may still reach a leader whose configuration allows the step.
+                # The failure is indeterminate, because a resent entry may still reach a leader
+                # whose configuration allows the step.
                 return RequestFailed(request.number, refusal, True, request.context)
         if now < request.deadline:
             return None

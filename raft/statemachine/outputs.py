@@ -1,8 +1,8 @@
 """The outputs that a replicated state machine adds to the outputs of `Raft`.
 
 A task is work for the application. The driver runs the tasks in order, on any thread, and reports
-each with `finished`. `RequestCompleted` and `RequestFailed` report the outcomes of requests. The
-classes on hot paths are not frozen; treat them as immutable.
+each with `finished`. `RequestCompleted` and `RequestFailed` report the outcomes of requests. For
+speed, `Apply`, `Query` and `RequestCompleted` are not frozen; treat them as immutable.
 """
 
 from __future__ import annotations
@@ -56,7 +56,8 @@ class TakeSnapshot:
 
     Attributes:
         index: The last log index that the snapshot must cover. The preceding tasks have brought the
-            application's state to exactly this index.
+            application's state to exactly this index, unless the application stores its own state
+            durably and is already past this index. `Applier.run` then skips the snapshot.
     """
 
     index: int
@@ -81,7 +82,8 @@ class RequestCompleted:
 
     Attributes:
         request: The request number that `submit`, `query` or another request method returned.
-        result: The application's result for a command or a query; None for a membership change.
+        result: The application's result for a command or a query; None for a membership change. For
+            `execute`, the result may also be a `raft.sessions.Outcome`; see `Applier.apply`.
         context: The `context` argument that the caller passed with the request.
     """
 

@@ -28,14 +28,14 @@ def _flag(_: object, attribute: Attribute[Any], value: object) -> None:
 
 @frozen(kw_only=True)
 class Settings:
-    """Snapshot policy, timeouts and limits. Durations are seconds, sizes are bytes.
+    """Snapshot policy, timeouts and limits. Durations are in seconds, and sizes are in bytes.
 
     Servers of one cluster may use different settings.
 
     Attributes:
         snapshot_entries: Take a snapshot once this many entries have been applied since the last
             snapshot, provided that their total size is at least a quarter of the last snapshot's
-            size. The second condition keeps the cost of snapshots proportional to the cost of the
+            size. The size condition keeps the cost of snapshots proportional to the cost of the
             writes.
         snapshot_bytes: Take a snapshot once this many bytes of entries have been applied since the
             last snapshot, regardless of the number of entries. This limit bounds the size of the
@@ -46,7 +46,8 @@ class Settings:
         requests_max: Maximum number of pending requests of each kind: commands, queries and
             membership changes.
         unapplied_max: Maximum number of committed entries that may wait for a slow application.
-            Above this limit, the server accepts no new entries until the application has caught up.
+            Above this limit, a leader rejects new commands and a follower ignores `AppendEntries`
+            messages, until the backlog is within the limit again.
         forwarding: Whether followers forward requests to the leader. If true, `Config.forwarding`
             is turned on automatically. If false, only the leader accepts commands and membership
             changes.

@@ -3,9 +3,10 @@
 `Cluster` runs servers (`n1`, `n2`, ...) against a simulated network, disks and clocks. The same
 seed reproduces the same run. The cluster can run any state machine with the sans-I/O interface of
 `Raft`, including a state machine that wraps a `Raft`. For such a wrapper, pass a factory as
-`make=`, and a function that returns the wrapped `Raft` as `view=`.
+`make=`, and pass as `view=` a function that returns the wrapped `Raft`. The main methods and
+attributes of `Cluster` are:
 
-    start(3) / add("n4")            start a new cluster, or add a server without a cluster
+    start(3) / add("n4")            start a new cluster / start a server that is not yet a member
     elect() / elect("n2")           run until a leader is elected
     propose(b"x", b"y")             propose at the leader; also `read(name)`, `change(...)`
     call(name, "transfer", "n3")    call any input method of a server
@@ -16,9 +17,9 @@ seed reproduces the same run. The cluster can run any state machine with the san
     machine(name) / application(name) / leader / committed(log_id) / agreed() / trace / digest()
 
 `Chaos(seed).play()` injects random faults, then heals the cluster and checks that it recovers.
-`make=`, `application=` and `use=` supply a custom state machine, application and client operation.
-With `raft.testing.strategies`, Hypothesis chooses the steps and shrinks a failing scenario.
-`raft.testing.tracing` writes a trace of a simulation run.
+`Chaos` accepts a custom state machine as `make=`, a custom application as `application=`, and a
+custom client operation as `use=`. With `raft.testing.strategies`, Hypothesis chooses the steps and
+shrinks a failing scenario. `raft.testing.tracing` writes a trace of a simulation run.
 
 To test a custom storage implementation, run the conformance checks in `STORAGE_CHECKS`, and test
 crash recovery with `check_crashes` and `SimulatedDisk`. `raft.wal.WalStorage` (also exported here

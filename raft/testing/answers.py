@@ -48,7 +48,10 @@ def _is_incomparable(answer: Any, expected: Any) -> bool:
 
 
 def _kept(answer: Any) -> Any:
-    """Return a copy of a result, because the application may modify the original later."""
+    """Return a copy of a result, because the application may modify the original later.
+
+    Only dicts, lists, sets and bytearrays are copied. Any other object is returned unchanged.
+    """
     match answer:
         case dict():
             return {key: _kept(value) for key, value in answer.items()}

@@ -108,7 +108,7 @@ class Chaos:
         self.steps = steps
         self._rng = rng = Random(seed)
         mix = Mix.draw(rng, theme)
-        if use is not None:  # Clients read at any server but a witness, which has no state.
+        if use is not None:  # `use` may read at any server, but a witness has no state.
             mix = evolve(mix, witness=False)
         # Most runs may add a removed server again, which allows more configuration changes.
         mix = evolve(mix, config=evolve(mix.config, reuse_ids=seed % 4 != 3))
@@ -332,7 +332,7 @@ class Chaos:
     def _reload(self) -> str | None:
         """Reload a random server with random values for the `Config` fields in `RELOADED`.
 
-        A restart of the server restores its original values.
+        When the server restarts, those fields return to their original values.
         """
         name = self._any()
         if name is not None and self.cluster.has_input(name, "reload"):
@@ -433,7 +433,7 @@ class Chaos:
     # --- recovery
 
     def _heal_all(self) -> None:
-        """Remove all faults, but possibly leave down servers that no quorum needs."""
+        """Remove all faults. Servers that no quorum needs may remain stopped."""
         cluster = self.cluster
         self._tell("heal everything")
         cluster.heal()
@@ -460,8 +460,9 @@ class Chaos:
     def _removed(self) -> list[str]:
         """Return the servers to be shut down because the cluster has removed them.
 
-        A removed server that is unaware of its removal campaigns forever, which disrupts the
-        remaining servers unless they use check-quorum (dissertation 4.2.3).
+        If a server does not learn that it was removed, the server starts elections forever. These
+        elections disrupt the remaining servers unless they use check-quorum (dissertation 4.2.3).
+        With check-quorum, the result is therefore empty.
         """
         if self.mix.config.check_quorum:
             return []
@@ -471,7 +472,7 @@ class Chaos:
         return [name for name in self.cluster.names if name not in members]
 
     def _dead(self) -> set[str]:
-        """Choose crashed servers to leave down, such that the others can still elect a leader."""
+        """Choose crashed servers not to restart, such that the others can still elect a leader."""
         dead: set[str] = set()
         if self._rng.random() < 0.5:
             for name in self.cluster.names:
@@ -480,7 +481,10 @@ class Chaos:
         return dead
 
     def _can_spare(self, names: set[str]) -> bool:
-        """Return whether every configuration that may be in effect has a quorum without `names`."""
+        """Return whether every configuration that may be in effect has a quorum without `names`.
+
+        The result is always False if one of those configurations has a witness.
+        """
         invariants = self.cluster.invariants
         assert invariants is not None
         for configuration in invariants.configurations() + invariants.in_force():

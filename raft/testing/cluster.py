@@ -55,8 +55,8 @@ class Cluster(Network):
     Attributes:
         config: The default settings of the servers.
         disks: Each server's disk, which survives crashes.
-        trace: Each event as (time, server name, event). The list stays empty if the constructor's
-            `trace` is false.
+        trace: Each event as (time, server name, event). Messages and disk operations are not
+            events. The list stays empty if the constructor's `trace` is false.
         steps: Number of inputs that the state machines have handled.
         messages: The number of messages that were sent, including lost messages.
         invariants: The invariant checker, or None if `check` is false.
@@ -97,7 +97,7 @@ class Cluster(Network):
                 busy process.
             fifo: Whether messages between two servers never overtake each other, as over TCP.
             buffer: Maximum number of inputs that are queued for a paused server. Further inputs are
-                lost.
+                lost, except the results of disk operations.
             wire: Whether each message is encoded and decoded with `raft.codec` before delivery.
             trace: Whether to record events in `trace`.
             check: Whether to check invariants after every step.
@@ -109,7 +109,8 @@ class Cluster(Network):
             on_output: Called with the server's name and each output, before the output is
                 processed.
             on_input: Called before each input other than `handle_timeout`. The callback receives
-                the server's name, the method name and the arguments.
+                the server's name, the method name and the arguments. For an input from `call`, the
+                method name is "command" and the arguments are the pair `(method, args)`.
             streaming: Whether snapshots are stored in files and transferred in chunks, instead of
                 being held in memory. `make` receives the files as `Birth.snapshots`.
         """
@@ -117,7 +118,8 @@ class Cluster(Network):
         self.config = config or Config()
         self.view = view
         self.disks: dict[str, Disk] = {}
-        # Servers that were ever witnesses. They lack the commands, even after their removal.
+        # Servers that were ever witnesses. Such a server lacks the payloads of commands, even after
+        # its removal from the cluster.
         self._witnesses: set[str] = set()
         self.trace: list[tuple[float, str, Any]] = []
         self.steps = self.messages = 0
@@ -154,7 +156,7 @@ class Cluster(Network):
         return self.view(self.machines[name].machine)
 
     def config_of(self, name: str) -> Config:
-        """Return the `Config` that a server has, or had when it last ran."""
+        """Return the `Config` that a server last started with, ignoring any later `reload`."""
         self.expect(name)
         return self._configs[name]
 
@@ -181,8 +183,8 @@ class Cluster(Network):
     def leads(self, name: str) -> bool:
         """Return whether `name` is a leader that has committed an entry in its current term.
 
-        In addition, every member must recognize the server as the leader, except members that are
-        down, paused or partitioned from the server.
+        The result is true only if every member also recognizes `name` as the leader. Members that
+        are down, paused or partitioned from `name` are ignored.
         """
         host = self.machines.get(name)
         if host is None:
@@ -343,7 +345,7 @@ class Cluster(Network):
     # --- client and operator calls
 
     def call(self, name: str, method: str, *args: Any, **options: Any) -> Any:
-        """Call a server's input method with `now` as the last argument; return the result.
+        """Call a server's input method with `args` and the server's time; return the result.
 
         If the server is paused, the result is None, and the server receives the input when it
         resumes. If invariant checks are enabled, a `read` at a paused server is dropped instead of
@@ -408,7 +410,8 @@ class Cluster(Network):
     def read(self, name: str, *, lease: bool = False) -> int:
         """Begin a linearizable read at the server `name`, and return the read's ID.
 
-        The simulator checks the read's result and records the result in `trace`.
+        The simulator checks that the read is linearizable, and records the read's `ReadReady` or
+        `ReadFailed` in `trace`.
         """
         number: int = self.call(name, "read", lease=lease)
         return number

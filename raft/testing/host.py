@@ -39,7 +39,7 @@ class Birth:
 
 
 class Application(Protocol):
-    """The application that committed entries are applied to; it must be deterministic.
+    """A deterministic application, to which the simulator applies committed entries.
 
     The simulator compares the results of `apply` between servers. After each batch of entries, the
     simulator also compares the application's `digest` attribute, if there is one. An application
@@ -171,7 +171,7 @@ class Host:
         self.fuse = 0
 
     def poll(self) -> Any:
-        """Return the state machine's next output, unless the process has crashed."""
+        """Return the state machine's next output; None if there is none or the process crashed."""
         return None if self.is_over else self.machine.poll()
 
     def next_timeout(self) -> float | None:

@@ -1,12 +1,12 @@
 """The invariants of a cluster of Raft servers.
 
-The simulator runs these checks after every step. The checks are incremental, so their cost does not
-grow with the log.
+The simulator runs most of these checks after every step, and the expensive ones periodically (see
+`EVERY`). The checks are incremental, so their cost does not grow with the log.
 
-The checks are exact but cheap because they share one table. For each (index, term), the table holds
-the log entry and the term of the preceding entry. If every log agrees with the table, then by
-induction two logs that match at one index match at all earlier indexes (Log Matching). The other
-rules can therefore compare two logs by checking a single index.
+The checks that compare logs are exact but cheap, because they share one table. For each (index,
+term), the table holds the log entry and the term of the preceding entry. If every log agrees with
+the table, then by induction two logs that match at one index match at all earlier indexes (Log
+Matching). The other rules can therefore compare two logs by checking a single index.
 
 Source: Raft paper figure 3; dissertation 3.6.3 (safety), 4 (membership), 6.4 (reads).
 """
@@ -47,7 +47,8 @@ class InvariantBroken(AssertionError):
     """A cluster broke an invariant.
 
     Attributes:
-        rule: The name of the broken rule; `Invariants` lists the names.
+        rule: The name of the broken rule; `Invariants` lists the names, except `liveness`, which
+            means that the cluster failed to make progress.
     """
 
     def __init__(self, rule: str, why: str) -> None:
@@ -78,7 +79,7 @@ class _Life:
 
 
 class Invariants:
-    """The invariant checker of one simulation run. The table lists the rules by name.
+    """The invariant checker of one simulation run. The following table lists the rules by name.
 
     | rule | what it means |
     |---|---|
@@ -86,18 +87,21 @@ class Invariants:
     | `one-vote` | a server votes for at most one candidate in a term, even across crashes |
     | `leader-append-only` | a leader's log is never truncated or overwritten |
     | `log-matching` | logs with the same term at an index are identical up to that index |
-    | `leader-completeness` | a new leader has every entry that was ever committed |
+    | `leader-completeness` | a new leader has every entry that was committed in an earlier term |
     | `state-machine-safety` | every server applies the same entries, each once, without gaps |
-    | `monotonic` | term and commit index never decrease; a durable term survives a crash |
-    | `committed-is-durable` | a new commit index is in the leader's term and on a quorum's disks |
+    | `monotonic` | a process's term and commit index never decrease; a durable term is never lost |
+    | `committed-is-durable` | a newly committed entry is on disk at a quorum |
     | `configuration-safety` | at most one pending membership change; old and new quorums overlap |
     | `outcomes` | an entry that was reported as lost is never committed |
     | `reads` | a read sees every entry that any server applied before the read began |
-    | `progress` | a leader's match index never exceeds the follower's durable log |
+    | `progress` | match indexes stay within the followers' durable logs; in-flight limits hold |
     | `outbox` | a vote or log entry is durable before a message that reports it is sent |
     | `mutation` | a message is not modified after it is sent |
     | `busy` | after `handle_timeout`, the next deadline is in the future |
-    | `bounded` | every step has a bounded number of outputs |
+    | `bounded` | a step has a bounded number of outputs; `Persist.seq` numbers are consecutive |
+
+    `committed-is-durable` also requires that a leader advance the commit index only to an entry of
+    the leader's own term.
     """
 
     def __init__(self, *, every: int = EVERY) -> None:
@@ -266,8 +270,8 @@ class Invariants:
     def _cut(self, life: _Life, name: str, index: int, entries: Entries = NO_ENTRIES) -> None:
         """Remove the entries at or after `index` from the checker's copy of a server's log.
 
-        A leader must not remove entries. Another server may remove a committed entry only if
-        `entries`, the replacement, contains the same entry.
+        A leader must not remove entries. A server that is not the leader may remove a committed
+        entry only if `entries`, the replacement, contains the same entry.
         """
         log = life.log
         if index not in log:
@@ -316,7 +320,7 @@ class Invariants:
             before = entry.term
 
     def _check_snapshot(self, name: str, snapshot: Snapshot) -> None:
-        """Check that a snapshot matches the committed entry and earlier snapshots at its index."""
+        """Compare a snapshot with the committed entry and other snapshots at the same index."""
         term = self.committed.get(snapshot.index)
         if term != snapshot.term:
             raise InvariantBroken(
