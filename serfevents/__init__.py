@@ -2,7 +2,8 @@
 
 `SerfEvents` implements Serf's wire format and is independent of the transport. The caller passes
 memberlist's outputs to `SerfEvents` as inputs, and turns the outputs of `SerfEvents` into
-memberlist calls. Every Shoal state machine follows this contract:
+memberlist calls. `SerfEvents` follows its own version of the contract that all Shoal state machines
+share:
 
 1. *Inputs* change state, take `now` as their last positional argument and return None or a
    handle, such as a query's number. Read-only methods and properties have no side effects. `poll`
@@ -20,9 +21,10 @@ memberlist calls. Every Shoal state machine follows this contract:
 7. Input from a peer never raises an exception. Input that cannot be processed is dropped, reported
    in an event and counted in the statistics.
 8. An invalid call raises an exception before any state has changed.
-9. Every queue has a named limit in `Config`.
-10. Inputs are ignored after `shutdown`, after a lost name conflict, and between `Left` and
-    `rejoin`.
+9. Every queue has a named limit in `Config`, except for the queue of outputs that `poll` drains.
+10. The state machine is stopped after `shutdown`, after a lost name conflict, and between `Left`
+    and `rejoin`. While it is stopped, network input is ignored, and methods such as `fire` raise
+    `NotRunning`.
 
 `serfevents.serfevents` defines all inputs and read-only methods, and `serfevents.outputs` defines
 the outputs. Serf's features are implemented in `user_events`, `queries` (outgoing queries),

@@ -1,9 +1,10 @@
 """Incoming queries: duplicate detection, acknowledgements, responses and response relaying.
 
-This module owns the buffer that detects duplicate queries, and the queries that await the
-application's response. A response is sent directly to the query's originator, and also through
-other members if the query has a relay factor. This member relays another member's response only if
-the destination is a known member.
+This module keeps a buffer for detecting duplicate queries. It also stores the queries that await
+the application's response. A response is sent directly to the query's originator, and also through
+other members if the query has a relay factor, the originator is a known member, and there are more
+known members than the relay factor. This member relays another member's response only if the
+destination is a known member.
 
 Source: serf/serf.go handleQuery, serf/event.go Query.Respond, serf/query.go relayResponse.
 """
@@ -140,7 +141,8 @@ class Answers:
         buffer: The IDs of recently received queries, for duplicate detection.
         queries: The component to which responses to this member's own queries are delivered.
         internal: The handlers of Serf's internal queries, by query name without the `_serf_`
-            prefix. Each handler is called with the query's local number and the query.
+            prefix. Each handler is called with the number that this member assigned to the query
+            (its local number), and with the query.
     """
 
     __slots__ = ("_core", "_pending", "_roster", "buffer", "internal", "queries")

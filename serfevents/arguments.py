@@ -25,8 +25,8 @@ def check_type(value: object, kind: type[Any], what: str) -> None:
 def own_stream(rng: Random, name: str) -> Random:
     """Return a member's own random generator, seeded from the caller's generator and the name.
 
-    Without the name, members with equal seeds would choose equal IDs for their queries, and one
-    query would be dropped as a duplicate of the other.
+    Without the name, two members with equal seeds would choose equal IDs for their queries. If two
+    such queries had the same Lamport time, one would be dropped as a duplicate of the other.
     """
     check_type(rng, Random, "rng")
     return Random(f"{rng.getrandbits(64):x} {name}".encode("utf-8", "surrogateescape"))

@@ -58,11 +58,12 @@ class Config:
     Attributes:
         protocol_version: Serf's protocol version, 2 to 5. Below version 3, only the tag `role` is
             sent. Below version 4, there are no queries.
-        gossip_interval: The gossip interval that memberlist is configured with; query timeouts are
-            multiples of this interval.
+        gossip_interval: The gossip interval that memberlist is configured with; the default query
+            timeout is a multiple of this interval.
         event_buffer: The size of the user event buffer, in Lamport times. The events of this many
-            recent Lamport times are stored for duplicate detection and replay. A peer with a larger
-            buffer may replay events that this member has already evicted.
+            recent Lamport times are stored for duplicate detection, and for replay to peers in
+            push/pull exchanges. A peer with a larger buffer may replay events that this member has
+            already evicted.
         event_buffer_size_max: Maximum total size of the buffered events; the oldest events are
             evicted first.
         query_buffer: The size of the query buffer, in Lamport times. The queries of this many
@@ -90,15 +91,16 @@ class Config:
         recent_intent_timeout: How long a join or leave intent about an unknown member is stored.
         recent_intents_max: Maximum number of stored intents about unknown members; the oldest
             intents are evicted first.
-        members_max: Maximum number of known members; the oldest failed or left members are evicted
-            first.
+        members_max: Maximum number of known members. At the limit, a new member replaces the oldest
+            failed member or, if none has failed, the oldest left member. If no member has failed or
+            left, the new member is rejected.
         flap_timeout: A member that rejoins within this time after failing is counted as flapping.
         broadcast_timeout: Maximum time to wait for this member's leave intent to be sent.
         leave_propagate_delay: Time to wait after memberlist's leave has completed, so that the
             other members can learn that this member has left.
         queue_depth_max: Maximum number of queued broadcasts of one kind (intents, queries, events).
-            At the limit, this member's new messages are rejected with `QueueFull`, and other
-            members' messages are not forwarded.
+            At the limit, this member's new events, broadcast queries and `force_leave` calls are
+            rejected with `QueueFull`, and other members' messages are not forwarded.
         queue_depth_min: If not 0, `queue_depth_max` is ignored, and the queue limit is the larger
             of this value and twice the number of members.
         coalesce_period: Maximum time for which membership changes are coalesced; 0 reports each

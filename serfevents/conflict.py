@@ -1,9 +1,10 @@
 """Reports name conflicts, and resolves a conflict over the local name with a vote.
 
 A name conflict occurs when two members announce the same name from different addresses. This module
-both starts votes and responds to other members' votes. To start a vote, this member sends a query,
-to which every other member responds with the address that it has recorded for the name. This member
-keeps the name if a majority of the responses report this member's address.
+starts votes on this member's name, and responds when another member starts a vote. To start a vote,
+this member sends a query, to which every other member responds with the address that it has
+recorded for the name. This member keeps the name if a majority of the responses report this
+member's address. A response from a member that has no record of the name is not counted.
 
 Deviation: if no member responds, this member keeps its name. In Serf, a member that gets no
 responses loses the vote, so a partition can shut down both conflicting members.
@@ -61,8 +62,8 @@ class NameConflicts(Collector):
     def seen(self, name: str, other: Address) -> None:
         """Emit `NameConflictSeen` if the known member `name` was announced from another address.
 
-        If `name` is this member's name, also start a vote, if voting is enabled and no vote is in
-        progress.
+        If `name` is this member's name, also start a vote, unless voting is disabled, the protocol
+        version has no queries, this member is leaving, or a vote is in progress.
         """
         entry = self._roster.get(name)
         if entry is None or entry.member.address == other:

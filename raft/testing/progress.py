@@ -1,7 +1,7 @@
-"""Liveness checks: a cluster without faults converges, completes requests, and becomes idle.
+"""Liveness checks: a cluster without faults converges and becomes idle.
 
-A cluster that does nothing satisfies every safety invariant, so this module defines what a healthy
-cluster must achieve, and how quickly.
+A cluster that does nothing satisfies every safety invariant, so safety checks alone cannot detect a
+stalled cluster. This module defines what a healthy cluster must achieve, and how quickly.
 """
 
 from __future__ import annotations

@@ -3,8 +3,9 @@
 The effect of a crash on the files is determined by a seed.
 
 After a crash, each file keeps a random prefix of its unsynced bytes. Each sector of that prefix is
-intact, zeroed or partly written. A file whose directory entry was not synced may disappear. Synced
-data survives, unless `flip` corrupts it.
+intact, zeroed or partly written. A file whose directory entry was not synced may disappear, even if
+its content was synced. A deleted file may reappear if the directory was not synced after the
+deletion. All other synced data survives, unless `flip` corrupts it.
 
 Source: Pillai et al., All File Systems Are Not Created Equal (2014): appends are neither atomic nor
 ordered across sectors, and a new file is durable only after its directory is synced.

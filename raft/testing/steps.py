@@ -1,8 +1,9 @@
 """The steps of a simulation scenario: readable, repeatable faults and client calls.
 
 `raft.testing.strategies` lets Hypothesis choose the steps. A step that is impossible in the
-cluster's current state does nothing, so Hypothesis can shrink a failing list of steps. The section
-marked "steps of all simulators" is identical to that section in `memberlist.testing.steps`.
+cluster's current state does nothing. Any step can therefore be removed from a scenario, which lets
+Hypothesis shrink a failing scenario. The section marked "steps of all simulators" is identical to
+that section in `memberlist.testing.steps`.
 
 >>> from raft.testing import Cluster
 >>> cluster = Cluster(seed=1)
@@ -250,7 +251,7 @@ class Propose:
 
 @frozen
 class Compact:
-    """A step in which every server takes a snapshot of its applied state and compacts its log."""
+    """A step in which the running servers take snapshots and compact their logs."""
 
     def happen(self, cluster: Any) -> None:
         """Compact the log of each running server that has applied entries since its snapshot.

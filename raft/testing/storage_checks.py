@@ -2,9 +2,9 @@
 
 A storage is any object with the methods `load` and `write`. Each check in `STORAGE_CHECKS` takes a
 function that opens the storage, always at the same location. The check raises `AssertionError` if
-the reopened storage lacks data that was written. If the storage has a `close` method, a check calls
-that method before reopening the storage. The storage may therefore hold an exclusive lock on its
-files while it is open. With pytest:
+the state in the reopened storage differs from the state that was written. If the storage has a
+`close` method, a check calls that method before reopening the storage. The storage may therefore
+hold an exclusive lock on its files while it is open. With pytest:
 
     @pytest.mark.parametrize("check", STORAGE_CHECKS, ids=lambda check: check.__name__)
     def test_my_storage(check, tmp_path):
@@ -367,7 +367,8 @@ def check_crashes(open_on: Callable[[SimulatedDisk], Storage], rng: Random, *, l
     """Repeatedly crash a storage on a simulated disk, and check the recovered state.
 
     Each simulated process ends after a random number of disk operations, with a process kill or a
-    power loss. A power loss discards unsynced writes, so a missing sync appears as a lost write.
+    power loss. A power loss discards a random part of the unsynced writes, so a missing sync
+    appears as a lost write.
 
     Args:
         open_on: A function that opens the storage on the given `SimulatedDisk`, which implements

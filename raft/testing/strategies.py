@@ -1,8 +1,8 @@
 """Hypothesis strategies that generate fault scenarios, and a rule-based state machine to subclass.
 
-This module defines the steps that Hypothesis can generate. After the last step, all faults stop,
-and the cluster must converge and become idle. This is the only module of the package that needs
-`hypothesis`, so no other module imports this module.
+A scenario is a list of steps from `raft.testing.steps`. By default, all faults stop after the last
+step, and the cluster must converge and become idle. This is the only module of the package that
+needs `hypothesis`, and no other module of the package imports it.
 
 To test a property of your own application:
 
@@ -130,7 +130,7 @@ def calls(method: str, *args: SearchStrategy[Any], servers: int = SERVERS) -> Se
 
 
 def faults(servers: int = SERVERS) -> SearchStrategy[Step]:
-    """Return a strategy for crashes, restarts, partitions, healing, pauses and compactions."""
+    """Return a strategy for steps that inject a fault, end a fault, compact the logs, or wait."""
     names = _names(servers)
     return _one_of(
         st.builds(Restart, names),
@@ -158,8 +158,8 @@ def scenarios(
     """Return a strategy for lists of steps that interleave client calls with faults.
 
     Args:
-        uses: Strategies for client steps, either returned by `proposals` or `calls`, or custom.
-            Each step is equally likely to come from `uses` or to be a fault.
+        uses: Strategies for client steps: the results of `proposals` or `calls`, or custom
+            strategies. Each step is equally likely to come from `uses` or to be a fault.
         servers: The number of servers.
         steps_max: Maximum number of steps.
     """

@@ -6,33 +6,34 @@ is one line of JSON, which is passed to a callback; the module writes no files.
     cluster = TlaTrace(lines.append).cluster(seed=1)
 
 The model checker TLC checks the trace against the files tla/Traceetcdraft.tla,
-tla/Traceetcdraft.cfg and tla/etcdraft.tla of etcd-io/raft. Checking a few hundred lines takes
-seconds. That repository's tla/README.md gives the command, which needs the TLA+ CommunityModules.
-The traces were tested with TLC 2.15 without CommunityModules. To run TLC without CommunityModules,
-put the trace in a TLA+ module that defines `TraceLog`, define the few operators that
-CommunityModules would provide, and remove the definitions that use `TLCGet`. In that setup, a trace
-is accepted if TLC reaches and executes the trace's last line.
+tla/Traceetcdraft.cfg and tla/etcdraft.tla of etcd-io/raft. The file tla/README.md of etcd-io/raft
+gives the TLC command, which needs the TLA+ CommunityModules. Checking a few hundred lines takes
+seconds. The traces were tested with TLC 2.15 without CommunityModules. To run TLC without
+CommunityModules, put the trace in a TLA+ module that defines `TraceLog`, define the few operators
+that CommunityModules would provide, and remove the definitions that use `TLCGet`. In that setup, a
+trace is accepted if TLC reaches and executes the trace's last line.
 
 The specification lacks four features: pre-vote, check-quorum, commit indexes in vote messages, and
-joint configurations. `TlaTrace` disables the first three features, and a traced run must not use
-joint configurations. Reads, leadership transfers and proposal forwarding are not traced. As in
-etcd, a received message is logged with the server's state before the message is handled. Every
-other event is logged with the state after the event. The trace identifies servers by number instead
-of by name. A candidate's vote for itself, and a leader's acknowledgement of its own entries, are
-traced as messages from the server to itself. Such a message is received when the vote or the
-entries are durable.
+joint configurations. `TlaTrace` disables pre-vote and check-quorum, and removes the commit indexes
+from vote messages; a traced run must not use joint configurations. Reads, leadership transfers and
+proposal forwarding are not traced. As in etcd, a received message is logged with the server's state
+before the message is handled. Every other event is logged with the state after the event. The trace
+identifies servers by number instead of by name. A candidate's vote for itself, and a leader's
+acknowledgement of its own entries, are traced as messages from the server to itself. Such a message
+is received when the vote or the entries are durable.
 
 TLC also rejects a correct run if it contains something that the specification excludes:
 
 - duplicated messages, election priorities, demoted voters, or delayed outputs (`poll_delay`);
 - a vote request that is rejected only because the voter already knows the leader of that term;
 - a crash during a write, because the specification treats pending writes as durable;
-- a restart with a lower commit index than before. etcd persists every commit index, and the Raft
-  paper persists none. To accept such a run, change the specification's `Restart` to allow every
-  `commitIndex` up to the durable commit index, with the configuration as of that index;
-- a snapshot that is sent to a server with committed entries. If the server has no committed
-  entries, the response has the subtype "snapshot", which the specification's
-  `LoglineIsAppendEntriesResponse` does not list either;
+- a restart with a lower commit index than before. The specification follows etcd, which persists
+  every commit index, but the Raft paper does not require the commit index to be persisted. To
+  accept such a run, change the specification's `Restart` to allow every `commitIndex` up to the
+  durable commit index, with the configuration as of that index;
+- a snapshot that is sent to a server. The specification excludes a snapshot for a server with
+  committed entries. A server without committed entries sends a response with the subtype
+  "snapshot", which the specification's `LoglineIsAppendEntriesResponse` does not list;
 - the last heartbeat to a removed member, which notifies the member of its removal.
 
 Source: etcd-io/raft state_trace.go and tla/Traceetcdraft.tla.
@@ -88,7 +89,7 @@ class _Shown:
     the first resulting output is polled and traced.
 
     Attributes:
-        life: The sequence number of the server's process.
+        life: The sequence number of the server's process, which changes at each restart.
         role: The server's role.
         term: The last term in which the server's current process was a candidate.
         last_index: The last log index, while the server is a candidate or the leader.

@@ -80,6 +80,6 @@ class WalDisk(Disk):
         self._base = stored.entries.first_index - 1 if self._entries else covered
 
     def stored(self) -> Stored:
-        """Return the state recovered from the WAL, with `applied` from the last checkpoint."""
+        """Return the state from the WAL's last recovery, with the last checkpoint's `applied`."""
         stored = self._driver.load()
         return evolve(stored, applied=self.applied)

@@ -6,14 +6,15 @@ the bytes back into the state that a server starts from, and distinguishes corru
 last write. `read_log` verifies a directory without writing to it, and `salvage` returns the
 readable part of a damaged log.
 
-A driver must follow these rules for recovery to be correct after a crash at any moment:
+The driver is the code that does the file I/O for a `WalWriter`. A driver must follow these rules
+for recovery to be correct after a crash at any moment:
 
 1. The log is a sequence of files called segments. Create each segment as a new file, named by its
    number, and first write the bytes that `WalWriter.begin_segment` returns. Sync the previous
-   segment first, then the new file and its directory. Then call `WalWriter.synced`. The writer
+   segment, and then sync the new file and its directory. Then call `WalWriter.synced`. The writer
    rejects appends until `synced` is called.
-2. Append the bytes that `append` and `mark` return to the latest segment only, in the order of the
-   calls.
+2. Append the bytes from `WalWriter.append` and `WalWriter.mark` only to the latest segment, in the
+   order of the calls.
 3. Call `synced(number)` and `Raft.persisted(seq)` only after syncing every file that holds the
    record `number`, the `Persist` with `seq`, or an earlier record. Any number of records may share
    one sync.
@@ -23,7 +24,8 @@ A driver must follow these rules for recovery to be correct after a crash at any
    restart, replace the watermark file instead of appending to the old file. The watermark records
    how far the log is durable, so `Recovery` can distinguish the loss of durable records from a torn
    last write. A driver without a watermark file can append `mark()` to the segment instead. With
-   marks alone, recovery can detect a damaged last record, but not a truncated or deleted segment.
+   marks alone, recovery can detect a damaged last record, but cannot detect that the last segment
+   was truncated or deleted.
 6. At startup, pass the watermark file and all segments, in order, to `Recovery`. Sync every file
    that was read before creating the `Raft`, because `Raft` treats all recovered data as durable.
    Then begin a new segment. Never append to, truncate or repair an old segment.
@@ -39,7 +41,7 @@ A driver must follow these rules for recovery to be correct after a crash at any
 >>> file = writer.begin_segment()  # appended, and synced with its directory
 >>> writer.synced(writer.last_number)
 >>> file += writer.append(Persist(1, HardState(1, "n1"), Entries(1, ((1, 1),), (b"set x 1",))))
->>> writer.synced(writer.last_number)  # once it is: now `persisted(1, now)`
+>>> writer.synced(writer.last_number)  # after the sync; then call `persisted(1, now)`
 >>> recovery = Recovery(writer.watermark())
 >>> recovery.begin(1)
 >>> recovery.feed(file)

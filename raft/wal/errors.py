@@ -22,8 +22,8 @@ class WalDamaged(RaftError):
         file: Name of the damaged or missing file.
         problem: The error message without the advice on how to recover.
         voters: Number of voters in the last configuration that was written to the log, or 0 if the
-            number is unknown. With three or more voters, the other voters still form a quorum, so
-            this server can be replaced with a new server.
+            number is unknown. With three or more voters, the other voters still form a quorum if
+            they are intact, so this server can be replaced with a new server.
     """
 
     def __init__(self, file: str, problem: str) -> None:

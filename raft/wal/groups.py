@@ -3,11 +3,12 @@
 The shared log is an ordinary single-group storage, such as `WalStorage`. Each of its entries holds
 one record that belongs to one group. A record holds either a group's whole state (the group's
 "base"), one `Persist` of the group, or the group's deletion. Each group needs only its latest base
-and the records after it, so records that precede the latest base of every group are obsolete. When
-the shared log has grown to twice the size of the live data, each write also appends new bases for
-the few groups whose bases are oldest. To let the shared log delete its oldest segments, this module
-writes a snapshot without data whose index covers the obsolete records. An idle group therefore
-never prevents the deletion of old segments.
+and the records after it, so all records before the oldest of these bases are obsolete. The live
+data is the current state of all groups. When the shared log exceeds twice the size of the live data
+plus half of `slack_bytes`, each write also appends new bases for the few groups whose bases are
+oldest. To let the shared log delete its oldest segments, this module writes an empty snapshot that
+covers the obsolete records. Because old bases are rewritten, an idle group never prevents the
+deletion of old segments.
 
 Source: TiKV's raft-engine, on rewriting the live data of old segments.
 """
@@ -170,7 +171,7 @@ class GroupStorage:
         return self._files.scoped(sha256(group.encode()).hexdigest()[:32] + "-")
 
     def write(self, writes: Iterable[PersistGroups]) -> int:
-        """Make `PersistGroups` durable with one sync; return the `seq` to pass to `persisted`.
+        """Make `PersistGroups` durable in one batch; return the `seq` to pass to `persisted`.
 
         Raises:
             ValueError: `writes` is empty.

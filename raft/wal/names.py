@@ -1,8 +1,8 @@
 """The names of a log's files.
 
-00000001.wal ...                  segments of the log
-00000000000000000042.snapshot     the data of a snapshot, by the number of its record
-watermark                         how far the log is known to be durable
+- `00000001.wal`, `00000002.wal` and so on are the segments of the log.
+- `00000000000000000042.snapshot` holds the data of the snapshot that record 42 refers to.
+- `watermark` records how far the log is known to be durable.
 """
 
 from __future__ import annotations

@@ -44,7 +44,8 @@ def read_log(disk: Files, *, trailing: int = 1024) -> LogContents:
 
     Raises:
         WalDamaged: Data that was durable is missing or unreadable.
-        WalForeign: A segment belongs to another log, or has the format of a later release.
+        WalForeign: A segment belongs to another log, was renamed, or has the format of a later
+            release.
     """
     names = disk.names()
     watermark = disk.read(WATERMARK) if WATERMARK in names else b""
@@ -75,7 +76,8 @@ def salvage(disk: Files) -> Stored:
     snapshot nor the log's entries from index 1 can be read.
 
     Raises:
-        WalForeign: A segment belongs to another log, or has the format of a later release.
+        WalForeign: A segment belongs to another log, was renamed, or has the format of a later
+            release.
     """
     best = Stored()
     segments = segment_numbers(disk.names())

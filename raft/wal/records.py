@@ -4,8 +4,9 @@ This module defines the format. `raft.wal.writer` manages segments, and `raft.wa
 the segments.
 
 A segment is a file that contains a preamble, a record with the current hard state and snapshot
-marker, and then one record for each `Persist`. Every record contains its own number, and the number
-of the last record that was durable when it was written. The durable record number distinguishes
+marker (the snapshot's metadata), and then one record for each `Persist`. A large `Persist` is split
+into several records. Every record contains its own number, and the number of the last record that
+was durable at the time of writing. The number of the last durable record lets recovery distinguish
 corruption from a torn tail, which is a last write that a crash interrupted. An unreadable record
 counts as corruption if a later record shows that the unreadable record was durable, and as a torn
 tail otherwise.
@@ -15,8 +16,8 @@ Recovery therefore accepts neither an entry's payload that looks like a record, 
 a reused or misplaced disk block.
 
 Rules for extending the format:
-- optional elements are appended to a body or to a snapshot's marker. Earlier releases ignore them,
-  and do not copy them into the next segment;
+- add optional elements at the end of a body or of a snapshot's marker. Earlier releases ignore
+  these elements, and do not copy them into the next segment;
 - any other change needs a new `FORMAT_VERSION`, or a new kind of record. Earlier releases reject
   such a log with `WalForeign` and leave it unchanged, so the later release can still open it.
 
@@ -315,7 +316,7 @@ def _check_numbers(*numbers: object) -> None:
 
 
 def split_entries(entries: Entries, limit: int = SPLIT_BYTES) -> list[Entries]:
-    """Split `entries` into non-empty parts of about `limit` payload bytes.
+    """Split `entries` into parts of about `limit` payload bytes, without splitting an entry.
 
     If only the first parts survive a crash, the effect is as if the remaining entries had not been
     proposed yet.

@@ -4,12 +4,13 @@ This module parses the log's segment files incrementally, and distinguishes a to
 corruption. The driver feeds the parser the file contents, segment by segment; `raft.wal.replay`
 applies the records.
 
-An unreadable record is called a hole. Records after a hole are not replayed; they are only searched
-for proof that the hole was once durable. If such proof exists, the log is corrupted. The server
-must not start from a corrupted log, because the server may have acknowledged the lost record. The
-watermark file, which records how far the log was durable, also serves as proof. For the log's last
-record, the watermark is the only possible proof. Without proof, the hole is a torn tail: a last
-write that was never acknowledged.
+An unreadable record is called a hole. Records after a hole in the same segment are not replayed;
+they are only searched for proof that the hole was once durable. If such proof exists, the log is
+corrupted. The server must not start from a corrupted log, because the server may have acknowledged
+the lost record. The watermark file, which records how far the log was durable, also serves as
+proof. For the log's last record, the watermark is the only possible proof. Without proof, the hole
+is treated as a torn tail: a last write that was never acknowledged. Replay then resumes in a later
+segment if that segment continues from the last replayed record.
 """
 
 from __future__ import annotations
@@ -93,7 +94,6 @@ class Recovery:
 
         Raises:
             ValueError: The number is not above the previous segment's number.
-            WalCorrupted: A record that was once durable cannot be read.
         """
         if segment <= self._segment:
             raise ValueError(
@@ -116,7 +116,8 @@ class Recovery:
         Raises:
             ValueError: No segment was begun.
             WalCorrupted: A record that was once durable cannot be read.
-            WalForeign: The segment belongs to another log or format version.
+            WalForeign: The segment belongs to another log, was renamed, or has the format of a
+                later release.
         """
         if not self._segment:
             raise ValueError("call `begin` with the segment's number first")

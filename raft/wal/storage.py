@@ -25,8 +25,8 @@ WATERMARKS_MAX: Final = 1 << 14
 class WalStorage:
     """Stores a server's persistent state. The constructor recovers the state from the disk.
 
-    The methods block, so a server should call them on a dedicated thread. `Persist`s that
-    accumulate during a write are written together and share one sync.
+    The methods block, so a server should call them on a dedicated thread. Pass all `Persist`s that
+    accumulate during one `write` to the next `write`, so that they share one sync.
 
     Args:
         disk: The directory with the files.
@@ -38,7 +38,8 @@ class WalStorage:
     Raises:
         WalDamaged: Data that was durable is missing or unreadable (`WalCorrupted`,
             `SnapshotMissing`). The server must not start. No file has been changed.
-        WalForeign: A segment belongs to another log, or has the format of a later release.
+        WalForeign: A segment belongs to another log, was renamed, or has the format of a later
+            release.
 
     Attributes:
         recovered: The contents of the log when it was opened.
@@ -91,7 +92,9 @@ class WalStorage:
         return self.stored
 
     def write(self, persists: Iterable[Persist]) -> int:
-        """Make `Persist`s durable with one sync; return the `seq` to pass to `persisted`.
+        """Make `Persist`s durable in one batch; return the `seq` to pass to `persisted`.
+
+        The records of the batch share one sync. A snapshot or a new segment needs additional syncs.
 
         Args:
             persists: The writes, in order. At least one is required.

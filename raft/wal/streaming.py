@@ -2,8 +2,8 @@
 
 This module manages the snapshot files of a directory. The Raft log, which any `LogStorage` may
 store, keeps only a reference to the current snapshot's file. A file is durable before the log
-refers to it, and is deleted only after the log refers to a later snapshot. A crash can therefore
-leave unreferenced files, but never a reference to a missing file.
+refers to it, and is never deleted while the log refers to it. A crash can therefore leave
+unreferenced files, but never a reference to a missing file.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The watermark: a record, outside the segments, of how far the log is durable.
 
-A segment that was truncated, deleted or replaced by an older copy looks exactly like a segment
-whose last write was torn by a crash. Only information in a separate file, the watermark file, can
-distinguish the two cases. After each sync of the log, the driver appends a watermark to the
+A log whose last segment was truncated, deleted or replaced by an older copy looks exactly like a
+log whose last write was torn by a crash. Only information in a separate file, the watermark file,
+can distinguish the two cases. After each sync of the log, the driver appends a watermark to the
 watermark file, without syncing the watermark file. A watermark covers only records that were
 durable, so a lost or outdated watermark never makes an intact log appear damaged.
 """

@@ -178,9 +178,9 @@ class WalWriter:
                 snapshot covers them.
 
         Returns:
-            The numbers of the segments that contain no entry that must be kept. The current segment
-            is never returned, and no segment is returned until the current segment's first record
-            is durable.
+            The numbers of all segments before the first segment with an entry that must be kept.
+            The current segment is never returned, and no segment is returned until the current
+            segment's first record is durable.
         """
         if len(self._segments) == 1 or not self.segment or self.durable < self._header_number:
             return ()
@@ -223,7 +223,7 @@ class WalWriter:
 def _encode_bodies(persist: Persist, marker: SnapshotMarker | None) -> list[bytes]:
     """Return the bodies of the records that store `persist`.
 
-    The commit index in each body is capped at the last index of that body's entries.
+    In a body with entries, the commit index is capped at the index of the body's last entry.
 
     Raises:
         ValueError: An entry is too large.

@@ -114,7 +114,11 @@ class Lock(Acquirable[Hold]):
 
     @property
     def fencing(self) -> int:
-        """The fencing token of the hold; 0 if the lock was never acquired or was lost."""
+        """The fencing token of the current hold, or of the last hold after its release.
+
+        The value is 0 if the lock was never acquired, and while a hold is lost and not yet
+        released.
+        """
         acquisition = self._resource.current(threading.get_ident())
         return 0 if acquisition is None else acquisition.fencing
 
