@@ -1,4 +1,4 @@
-"""User events: delivered once to every member, mostly in the order of their Lamport times.
+"""User events: gossiped to all members, and delivered at most once, mostly in Lamport time order.
 
 This module implements the event buffer, which is used to detect duplicates and to replay events to
 new members. The module also decides which events are too old to accept. The module does not access
@@ -224,7 +224,8 @@ class UserEvents:
         """Deliver the unseen events from a peer's push/pull state, in Lamport time order.
 
         An event that is too old is counted in `stats.rejected`, but causes no rejection output,
-        because a peer's buffer may hold many old events.
+        because a peer's buffer may hold many old events. If an event is too large or has an
+        implausible Lamport time, that event is rejected and the remaining events are skipped.
         """
         core = self._core
         for event in in_ltime_order(events):

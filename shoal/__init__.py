@@ -8,7 +8,7 @@
         async with node.lock("cron") as lock:
             print(lock.fencing)
 
-The subpackages are listed from the top layer down. Each imports only the subpackages below it:
+The subpackages are listed from the top layer down. No subpackage imports one that is above it:
 
     command       one module for each subcommand of `shoal`
     demos         the demonstrations behind `shoal cluster` and `shoal coordinates`
@@ -19,6 +19,7 @@ The subpackages are listed from the top layer down. Each imports only the subpac
     process       terminal output, signals, child processes and systemd
     testing       deterministic simulation of programs under faults
     visualise     HTML replays of traces
+    compat        module names from version 0.1
     sync          the blocking API
     remote        clients that use a store without joining its cluster
     node          `Node`: a member that also uses the replicated store

@@ -79,13 +79,13 @@ class Invariants:
 
     | rule | meaning |
     |---|---|
-    | `exactly-once` | a member never delivers an event twice, or one that its snapshot covers |
-    | `order` | an event's Lamport time exceeds that of every event its origin fired or received |
-    | `clock` | no Lamport clock decreases, and the event clock exceeds every delivered event |
+    | `exactly-once` | a member delivers no event twice, and no event that its snapshot covers |
+    | `order` | a new event has a higher Lamport time than all events its sender has seen |
+    | `clock` | no Lamport clock decreases; the event clock exceeds each delivered event's time |
     | `query` | queries and responses are reported once; each query finishes once, by its deadline |
-    | `status` | each reported change of a member is valid after the previous change |
-    | `rebroadcast` | no intent is forwarded twice, unless its member rejoined in between |
-    | `bounded` | no input causes a flood of outputs |
+    | `status` | a member's changes are reported in a possible order, such as join, then leave |
+    | `rebroadcast` | a member sends an intent at most once, plus once per join of its subject |
+    | `bounded` | the number of outputs for one input is limited (see `OUTPUTS_MAX`) |
     | `busy` | after an input, no deadline is in the past |
     """
 
@@ -97,7 +97,8 @@ class Invariants:
                 disables the calls.
             coalesced: Whether member changes are coalesced. If so, the `status` rule is not
                 checked.
-            events_max: The maximum number of events that one input may deliver.
+            events_max: The number of user events that one input is expected to deliver at most.
+                The `bounded` rule adds this number to its limit on outputs.
         """
         self._every = every
         self._coalesced = coalesced

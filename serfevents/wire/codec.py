@@ -1,9 +1,11 @@
 """Encoding and decoding of Serf's messages, which travel as memberlist user messages.
 
-This module defines the layout of each message. It applies no protocol rules, so every well-formed
-message is decoded. A decoder takes the whole payload, including the type byte. Gossip delivers the
-same message many times, so decoded messages are stored in a bounded cache. The cache does not
-affect any result, because its keys are the complete payloads.
+This module defines the layout of each message. The module applies no protocol rules: a well-formed
+message is rejected only if it exceeds a size limit. A decoder takes the whole payload, including
+the type byte.
+
+Gossip delivers the same message many times, so decoded intents, user events and queries are stored
+in bounded caches. Caching does not affect any result, because the cache key is the whole payload.
 
 Push/pull states are in states.py. Tags, which travel in memberlist's metadata, are in ../tags.py.
 
@@ -257,7 +259,7 @@ def decode_key_response(payload: bytes) -> KeyResponse:
 
 
 def _endpoint(address: Address | None, name: str) -> Address:
-    """Return the host and port to encode, or `("", 0)` for a member that is addressed by name."""
+    """Return the host and port to encode; `("", 0)` if `address` is None or `(name, 0)`."""
     return ("", 0) if address is None or address == (name, 0) else address
 
 

@@ -1,9 +1,15 @@
 """Encoding and decoding of message fields in the variant of msgpack that Serf uses.
 
-Encoders write the old "raw" family only (no str8, no bin), integers in their shortest form, and
-empty bytes as nil. The decoders accept more forms than the encoders write: raw, str8 and bin
-values, any field order, unknown keys, nil in place of 0, false or an empty value, and an array of
-integers from 0 to 255 in place of bytes. The layout of each message is in codec.py.
+The encoders write strings and bytes with msgpack's old "raw" types (never str8 or bin), and write
+integers in their shortest form. `encode_bytes` writes empty bytes as nil. The layout of each
+message is in codec.py.
+
+The decoders accept more forms than the encoders write:
+
+- raw, str8 and bin values;
+- fields in any order, and unknown fields;
+- nil in place of 0, false or an empty value;
+- an array of integers from 0 to 255 in place of bytes.
 
 Unlike go-msgpack, decoders reject forms that no peer writes: a struct encoded as an array, a map in
 place of bytes or an array, an integer in place of a bool, and an unknown field that contains an

@@ -101,11 +101,11 @@ class Query:
     """A query to the cluster.
 
     Attributes:
-        ltime: Lamport time of the query clock. Together with `id`, it identifies the query.
+        ltime: Lamport time of the query clock. `ltime` and `id` together identify the query.
         id: A random unsigned 32-bit integer.
         address: The address for responses; None if the message has no valid address.
         source: The name of the member that sent the query; empty if the sender omitted its name.
-        filters: The encoded filters. A member processes the query only if it matches every filter.
+        filters: The encoded filters. Only members that match every filter process the query.
         flags: See `QueryFlag`.
         relay_factor: The number of other members, 0 to 255, through which each responder sends
             extra copies of its response.
@@ -135,7 +135,7 @@ class QueryResponse:
         ltime: The query's `ltime`.
         id: The query's `id`.
         source: The name of the member that responds.
-        flags: `QueryFlag.ACK` if it is an acknowledgement.
+        flags: `QueryFlag.ACK` if the message is an acknowledgement.
         payload: The response.
     """
 

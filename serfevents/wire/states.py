@@ -4,10 +4,14 @@ A peer's state is read value by value, and unknown fields are skipped without de
 limits the time and memory that a malicious state can consume. This module is independent of how
 states are merged.
 
-Three fields are Shoal extensions, which Serf ignores. `LeavingMembers` lists the members that are
-about to leave. `StayingMembers` lists the members that have a join intent and a leave intent with
-the same Lamport time. These two fields let a push/pull reconcile the statuses of such members. `CC`
-preserves an event's coalesce flag.
+Three fields are Shoal extensions, which Serf ignores:
+
+- `LeavingMembers` lists the members that are about to leave.
+- `StayingMembers` lists the members that have a join intent and a leave intent with the same
+  Lamport time.
+- `CC` preserves an event's coalesce flag.
+
+`LeavingMembers` and `StayingMembers` let two peers agree on the status of each listed member.
 
 Source: serf/messages.go messagePushPull, serf/delegate.go LocalState.
 """

@@ -186,8 +186,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         type=text,
         metavar="HOST:PORT",
         help="serve http://HOST:PORT/metrics for Prometheus, and /ready for readiness checks; "
-        "/ready returns 503 until the store is usable and this server is a voter, and then "
-        "200",
+        "/ready returns 200 while this server is a voter and knows of a leader, and 503 otherwise",
     )
     add(
         "--profile",
@@ -279,7 +278,7 @@ def places(node: NodeCore) -> str:
 
 
 def status(node: NodeCore, expect: int) -> str:
-    """Return a status line that reports that the store is ready, or what the server waits for."""
+    """Return the status line: either that the store is ready, or what the server waits for."""
     machine = node.machine
     assert machine.store is not None
     raft = machine.store.raft
@@ -326,8 +325,8 @@ def describe_leader_wait(
 
     Args:
         voters: The IDs of the voters.
-        names: The names of all known servers, by their ids.
-        here: The ids of the servers that are alive.
+        names: The names of all known servers, by their IDs.
+        here: The IDs of the servers that are alive.
 
     >>> describe_leader_wait({"a.1", "b.1", "c.1"}, {"a.1": "a", "b.1": "b"}, {"a.1"})
     'waiting for a leader; 2 of 3 servers must be reachable, and b, c are not'

@@ -13,10 +13,11 @@
 | web | HTTP requests, responses, routing and the server |
 | checks | the health checks that an agent runs |
 | dns | DNS lookups of nodes and services |
+| wan | the WAN gossip pool, and request forwarding to other datacenters |
 | agent | the agent's components, its configuration, and its access to the state |
 | command | `shoal consul ...` |
 
 `web.server` receives a request, and finds the request's handler in `endpoints`. The handler calls a
-function of `state` through `agent.read` or through `agent.write`. A read function runs on one
+function of `state` through `Agent.read` or through `Agent.write`. A read function runs on one
 server's replica. A write function runs on every server when the write's log entry is applied.
 """

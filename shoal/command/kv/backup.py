@@ -1,13 +1,16 @@
 """`shoal kv export` and `shoal kv import`: keys as JSON, in the format of `consul kv export`.
 
-A key that expires has the additional field `ttl`, in seconds. The TTL restarts on import. An import
-advances the store's revision, so that new fencing tokens are greater than all tokens that the
-source cluster issued. Sessions are not exported, and neither are the keys that they own. An import
-also advances the counters from which `Create(sequence="counter")` numbers new keys, so that new
-keys get higher numbers than the imported keys.
+A key that expires has the additional field `ttl`, in seconds. The TTL restarts on import. Sessions
+are not exported, and neither are the keys that they own.
 
-etcd does not distinguish a session from a TTL, so a key with a lease is exported with the lease's
-`ttl`. etcd has neither flags nor counters, and a client cannot make etcd's revision skip ahead.
+An import into a Shoal store advances the store's revision, so that new fencing tokens are greater
+than all tokens that the source cluster issued. The import also advances the counters from which
+`Create(sequence="counter")` numbers new keys, so that new keys get higher numbers than the imported
+keys. The import prints a warning if it has to skip the revision or a counter.
+
+etcd uses leases for both sessions and TTLs, so an export from etcd includes each key that has a
+lease, with the lease's TTL as `ttl`. An import into etcd drops the keys' flags and advances no
+counters, because etcd has neither. etcd also offers no way to make its revision skip ahead.
 """
 
 from __future__ import annotations
@@ -53,7 +56,10 @@ _BINARY = re.compile(r"[\ud800-\udfff]|(?<=.)\x00", re.DOTALL)
 
 
 async def export(store: Client, options: argparse.Namespace) -> int:
-    """Print the keys with the given prefix as JSON, all read at the same revision."""
+    """Print the keys with the given prefix as JSON, all read at the same revision.
+
+    Keys that a session owns are omitted, with a warning.
+    """
     with report_if_slow("waiting for the store"):
         entries = await store.list(options.name)
     rows: list[dict[str, object]] = []
@@ -182,7 +188,7 @@ def _check_keys(puts: Iterable[Put]) -> None:
 
 
 async def _advance_counters(store: Client, keys: Iterable[str]) -> None:
-    """Advance each directory's sequence counter past the numbers that end the imported `keys`.
+    """Advance each directory's sequence counter past the numeric suffixes of the imported keys.
 
     Sequential keys that are created later then sort after the imported keys. Print a warning for
     the keys for which this order cannot be guaranteed.

@@ -48,7 +48,7 @@ def main(arguments: Sequence[str], program: str) -> int:
 
 
 def _command_first(arguments: Sequence[str]) -> list[str]:
-    """Return `arguments` with leading connection flags (`--at` etc.) after the subcommand."""
+    """Return `arguments` with leading flags such as `--at` moved after the subcommand."""
     at = 0
     while at < len(arguments) and arguments[at].partition("=")[0] in _STORE_FLAGS:
         at += 1 if "=" in arguments[at] else 2
@@ -293,7 +293,8 @@ COMMANDS = {
     ),
     "export": Command(
         "print keys as JSON, as a backup",
-        "Print all keys at one revision as JSON, in a format that `consul kv import` also reads.",
+        "Print the keys as JSON, in a format that `consul kv import` also reads. All keys are read "
+        "at the same revision. Keys that a session owns are omitted.",
         add_export,
         takes_key=False,
     ),

@@ -29,8 +29,8 @@ TOKENS_MAX: Final = 4096
 def of_agent_master(node: str) -> Access:
     """Return the permissions of the agent master token on the agent named `node`.
 
-    The token may write to that agent and read all nodes. The agent resolves the token locally, so
-    the token works even if no server responds.
+    The token has `agent:write` permission on that agent, and `node:read` permission on all nodes.
+    The agent resolves the token locally, so the token works even if no server responds.
     """
     rules = Rule("agent", node, WRITE), Rule("node", "", READ, prefix=True)
     return rights.TokenAccess(
@@ -43,9 +43,9 @@ class AccessCache:
 
     Args:
         link: The client that reads the replicated state.
-        down_policy: The policy that applies to requests while no server responds. "allow" permits
-            everything, "deny" permits nothing, and any other value keeps using cached permissions
-            after they expire.
+        down_policy: The policy that applies when a token must be looked up but no server responds.
+            "allow" permits everything, "deny" permits nothing, and any other value keeps using
+            cached permissions after they expire.
         default_policy: The ACL default policy. A server that does not know of a Raft leader yet
             applies this policy if `down_policy` is neither "allow" nor "deny".
     """
@@ -62,8 +62,9 @@ class AccessCache:
         If `afresh` is true, query a server even if the permissions are cached.
 
         Raises:
-            ConsulError: The token is unknown, or no server responds and `down_policy` allows
-                neither the request nor the use of cached permissions, or no permissions are cached.
+            ConsulError: The token is unknown, or the lookup fails and `down_policy` provides no
+                fallback. "deny" provides no fallback, and the policies that use the cache provide
+                none for a token that is not cached.
         """
         here = await self._local(secret)
         if here is not None:

@@ -1,8 +1,8 @@
 """The `Agent` class, which connects a Consul agent's components and backs its HTTP and DNS APIs.
 
 The whole agent runs on one event loop. By contrast, `shoal.Node` runs its protocols in a background
-thread, because application code may block the event loop. In an agent, only request handlers could
-block the loop, and the handlers read the state directly.
+thread, because application code may block the event loop. An agent runs no application code, and
+its request handlers read the replicated state directly.
 
 A background thread would cost two thread switches per request. The thread would not help with a
 long request either: the request would have to pause the thread, or would read data that the thread
@@ -119,11 +119,11 @@ class Agent:
         dns_address: The address of the DNS listener; ("", 0) if there is no listener.
         wan_port: The port for gossip with other datacenters.
         tokens: The secrets of the agent's own ACL tokens, by token name: "default", "agent",
-            "agent_master", "replication".
+            "agent_master", "replication", and "master" for the initial management token.
         replication: The component that copies the primary datacenter's ACL records. None unless the
             agent is a server in a secondary datacenter and ACLs are enabled.
-        ready: An event that a server sets as soon as the cluster first has a leader. A client agent
-            sets the event at startup.
+        ready: An event that a server sets once a leader has written its ACL settings to the
+            replicated state. A client agent sets the event at startup.
         settled: An event that is set once this node is in the catalog. On the leader, the event is
             set only after the catalog also marks the node as healthy.
         over: An event that is set when the agent must stop.
@@ -343,7 +343,7 @@ class Agent:
         datacenter of `request`.
 
         Raises:
-            ConsulError: The function rejected the request.
+            ConsulError: The function rejected the request, or no leader is available.
         """
         link = await self.datacenters.link(request.datacenter)
         await self._is_ready()
@@ -368,7 +368,7 @@ class Agent:
         datacenter, consistency mode and blocking-query parameters of `request`.
 
         Raises:
-            ConsulError: The function rejected the request.
+            ConsulError: The function rejected the request, or no server can serve the read.
         """
         assert not options, "a state function takes no keyword arguments"
         return await self._read(request, self.token(request), name_of(function), args, None)
@@ -388,7 +388,8 @@ class Agent:
         and `args` must not depend on anything else.
 
         Raises:
-            ConsulError: The function or `render` rejected the request.
+            ConsulError: The function or `render` rejected the request, or no server can serve the
+                read.
         """
         assert not options, "a state function takes no keyword arguments"
         token = self.token(request)
@@ -462,11 +463,12 @@ class Agent:
     async def access(self, request: Request, *, afresh: bool = False) -> Access:
         """Return the permissions of the request's token.
 
-        A client agent may return permissions that were cached up to 30 seconds ago. After a
-        blocking query has waited, pass `afresh=True` to bypass the cache.
+        A client agent may return permissions that were cached up to 30 seconds ago, or earlier if
+        no server responds and the ACL down policy extends the cache. After a blocking query has
+        waited, pass `afresh=True` to bypass the cache.
 
         Raises:
-            ConsulError: The request's token is unknown.
+            ConsulError: The request's token is unknown, or no server can look up the token.
         """
         return request.checks.watched(await self._rights(request, afresh=afresh))
 
@@ -538,7 +540,7 @@ class Agent:
         """Join the LAN gossip pool of the agent at `address`.
 
         Raises:
-            ConsulError: The other agent is unreachable.
+            ConsulError: `address` is invalid, or the other agent cannot be joined.
         """
         if not address:
             raise ConsulError(500, several("Failed to resolve : lookup : no such host"))
@@ -568,7 +570,7 @@ class Agent:
         self.over.set()
 
     async def node_metas(self) -> dict[str, dict[str, str] | None]:
-        """Return the metadata of every node in the catalog, keyed by node name."""
+        """Return the metadata of each catalog node that the agent's token may read, by name."""
         reply = await self.link.read(self.own_token(), Reading(), catalog.nodes, {}, "")
         return {node["Node"]: node["Meta"] for node in reply.value}
 
@@ -576,7 +578,8 @@ class Agent:
         """Reload the configuration.
 
         Raises:
-            ConfigurationError: The configuration is invalid; nothing has changed.
+            ConfigurationError: The configuration is invalid, and nothing has changed. Also raised,
+                after the new settings are stored, if they add watches but HTTP is disabled.
         """
         self._apply_reload(self.settings if self._read_again is None else self._read_again())
 

@@ -238,7 +238,7 @@ def _broken_promises(settings: Settings) -> Iterator[str]:
 
 
 def _problems(settings: Settings) -> Iterator[str]:
-    """Yield Consul's error messages for values that are out of range."""
+    """Yield Consul's error messages for invalid values of single settings."""
     for key in KEYS:
         if (
             key.key.startswith("ports.")
@@ -259,7 +259,8 @@ def _problems(settings: Settings) -> Iterator[str]:
 def _with_limits(settings: Settings) -> Settings:
     """Return `settings` with `kv_max_value_size` and `txn_max_req_len` capped.
 
-    The cap is `REQUEST_BYTES_MAX` bytes. Each limit that was lowered is added to `without_effect`.
+    The cap is `REQUEST_BYTES_MAX` bytes. The name of each limit that was lowered is added to
+    `Settings.without_effect`, the list of ignored settings.
     """
     value, request = settings.kv_max_value_size, settings.txn_max_req_len
     lowered = tuple(

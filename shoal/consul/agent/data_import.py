@@ -1,8 +1,8 @@
 """Imports the services and checks that HashiCorp Consul saved in an agent's data directory.
 
 Each service or check is registered as if a client had sent the definition over HTTP. The imported
-file is then renamed with the extension `DONE`. A later start therefore does not restore a service
-or check that has been deregistered in the meantime.
+file is then given the extension `.taken-over`, so that it is not imported again. A restart
+therefore does not restore a service or check that was deregistered after the import.
 
 Source: Consul agent/agent.go (persistService, persistCheck, persistCheckState).
 """

@@ -22,9 +22,11 @@ Keys: TypeAlias = Callable[[], Sequence[bytes]]
 class AgentCertificates:
     """The certificates of one agent.
 
-    The agent presents the certificate from `cert_file` to peers that send a server name (SNI).
-    Other peers get the certificate derived from the gossip key. Agents with and without certificate
-    files can therefore interoperate while the files are rolled out.
+    An agent with both a gossip key and a `cert_file` presents the certificate from the file to
+    peers that send a server name (SNI). Other peers get the certificate derived from the gossip
+    key. Agents with and without certificate files can therefore interoperate while the files are
+    rolled out. With `verify_incoming` or `verify_incoming_rpc`, or without a gossip key, the agent
+    uses only the certificate from the file for incoming connections.
 
     Args:
         settings: The agent's settings.
@@ -147,8 +149,9 @@ def agent_certificates(
         datacenter: The datacenter of the servers to connect to; the agent's own by default.
 
     Raises:
-        ConfigurationError: A file is missing or is not a valid certificate or key. Also raised if a
-            `verify_...` setting is enabled without the files that verification requires.
+        ConfigurationError: A file is missing or is not a valid certificate or key. Also raised if
+            `verify_outgoing` is set without a CA, or if a server verifies incoming connections
+            without having both a CA and a certificate.
     """
     has_authority = settings.ca_file is not None or settings.ca_path is not None
     verifies = settings.verify_incoming or settings.verify_incoming_rpc

@@ -70,7 +70,7 @@ class Events:
         """Send an event to all agents.
 
         Raises:
-            ConsulError: The event is too large.
+            ConsulError: The event is too large, or this agent is leaving the cluster.
         """
         payload = encode_event(event)
         try:
@@ -82,7 +82,7 @@ class Events:
             raise ConsulError(500, f"1 error occurred:\n\t* {text}\n\n") from None
 
     def received(self, name: str) -> list[dict[str, Any]]:
-        """Return the received events with the given name (all events for ""), oldest first."""
+        """Return the buffered events named `name` (all of them for ""), oldest first."""
         return [event for event in self._received if name in {"", event["Name"]}]
 
     async def news(self, within: float) -> None:

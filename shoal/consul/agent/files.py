@@ -1,4 +1,4 @@
-"""Parses JSON and HCL configuration files into dictionaries that have the same structure.
+"""Parses configuration files into dictionaries, which have the same structure for JSON and HCL.
 
 A repeated HCL block is parsed as a list of objects. For a setting that takes only one object, the
 objects in the list are merged.
@@ -47,7 +47,7 @@ def read_files(paths: Iterable[Path], format_: str = "") -> Iterator[tuple[Path,
         format_: "hcl" or "json" to force that format, regardless of the file names.
 
     Raises:
-        ConfigurationError: A file cannot be read.
+        ConfigurationError: A file cannot be read, or is malformed.
     """
     for path in paths:
         if not path.is_dir():
@@ -138,7 +138,8 @@ def _joined(value: Any, path: str) -> Any:
     """Normalise a parsed configuration value.
 
     A list of objects is merged into one object, unless `path` names a block that may be repeated
-    (see `_LISTS`). A float without a fractional part becomes an integer.
+    (see `_LISTS`). Repeating a block in `_SINGLE` raises `ValueError`. A float without a fractional
+    part becomes an integer.
 
     Args:
         value: The value.

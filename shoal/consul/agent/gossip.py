@@ -45,8 +45,8 @@ class CatalogKeeper:
     def forget(self) -> None:
         """Make the next call of `look` write every member to the catalog again.
 
-        The rewrite is needed because another server may have been the leader, and changed the
-        catalog, since this server last wrote to the catalog.
+        The rewrite is needed because the catalog may have changed since this server last wrote to
+        it, for example while another server was the leader.
         """
         self._written.clear()
         self._twins.clear()

@@ -24,8 +24,8 @@ class PoolAnswered:
     """The responses of one gossip pool's members to a keyring operation.
 
     Attributes:
-        datacenter: The pool's datacenter; for the WAN pool, the queried server's
-            datacenter.
+        datacenter: The pool's datacenter; for the WAN pool, the datacenter of the server that ran
+            the operation.
         is_wide: Whether this is the WAN pool, which contains the servers of all
             datacenters.
         answered: The members' combined responses.

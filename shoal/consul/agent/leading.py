@@ -50,7 +50,7 @@ class Leadership:
     Attributes:
         established: An event that is set once a leader has written its ACL settings to the
             replicated state. The stored settings may still be less strict than this server's
-            configuration, which `AclGate` checks separately.
+            configuration; `AclGate` checks for that difference separately.
     """
 
     def __init__(self, settings: Settings, node: ConsulNode, link: StateClient) -> None:
@@ -169,7 +169,11 @@ class Leadership:
         self._staged = staged
 
     async def _establish(self) -> None:
-        """Replicate this server's ACL settings, autopilot settings and KV value size limit."""
+        """Write this server's ACL settings to the replicated state.
+
+        Also write the configured autopilot settings if none are stored yet, and increase the
+        store's value size limit to `kv_max_value_size`.
+        """
         settings, replica = self._settings, self._node.replica_here
         assert replica is not None, "the leader must be a server, but this agent has no replica"
         covers_records = replica.covers_records or self._all_cover_records()
