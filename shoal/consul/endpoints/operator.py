@@ -193,7 +193,7 @@ _KEY: Final = Shape("keyringArgs", {"Key": TEXT})
 
 
 async def _keyring(agent: Agent, request: Request, change: KeyChange | None) -> Response:
-    """Apply `change` to the gossip keyrings of all members, or list the keys if it is None."""
+    """Apply `change` to the gossip keyrings of all members; if `change` is None, list the keys."""
     relays, local = request.get("relay-factor"), request.get("local-only")
     if relays and not re.fullmatch(r"[-+]?[0-9]+", relays):
         reason = f'strconv.Atoi: parsing "{relays}": invalid syntax'

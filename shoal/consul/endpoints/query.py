@@ -87,7 +87,7 @@ def _read(request: Request) -> dict[str, Any]:
 
 @route("GET", "/v1/query")
 async def every(agent: Agent, request: Request) -> Response:
-    """List all prepared queries."""
+    """List the prepared queries that the request may read."""
     reply = await agent.read(request, queries.queries)
     return json_of(reply.value, headers=reply.all_headers)
 
@@ -104,14 +104,14 @@ async def create(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/query/")
 async def get(agent: Agent, request: Request) -> Response:
-    """Return a list that contains the prepared query with the ID in the path."""
+    """Return a one-item list with the prepared query whose ID is in the URL path."""
     reply = await agent.read(request, queries.query, request.rest)
     return json_of(_found(reply), headers=reply.all_headers)
 
 
 @route("GET", "/v1/query/*/explain")
 async def explain(agent: Agent, request: Request) -> Response:
-    """Return the prepared query for a name, with its template rendered."""
+    """Return the prepared query that the name in the URL path selects; a template is rendered."""
     reply = await agent.read(request, queries.explain, request.rest)
     return json_of({"Query": _found(reply)} | _meta(reply), headers=reply.all_headers)
 

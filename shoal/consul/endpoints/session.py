@@ -80,7 +80,7 @@ async def renew(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/session/info/")
 async def info(agent: Agent, request: Request) -> Response:
-    """Return a list that contains the session with the ID in the path, if the session exists."""
+    """Return a list with the session whose ID is in the URL path; [] if unknown or unreadable."""
     reply = await agent.read_json(request, None, sessions.info, request.named("Missing session"))
     return json_of(reply.value, headers=reply.headers)
 
@@ -96,6 +96,6 @@ async def of_node(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/session/list")
 async def every(agent: Agent, request: Request) -> Response:
-    """List all sessions."""
+    """List the sessions that the request may read."""
     reply = await agent.read_json(request, None, sessions.sessions, "")
     return json_of(reply.value, headers=reply.headers)

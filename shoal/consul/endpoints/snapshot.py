@@ -39,7 +39,7 @@ async def save(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/snapshot")
 async def restore(agent: Agent, request: Request) -> Response:
-    """Replace the whole state with a snapshot.
+    """Replace the state with a snapshot; see `state.snapshots.restore`.
 
     `web.server` has already checked the request's permission before this handler runs.
     """

@@ -1,4 +1,4 @@
-"""Logins: a program authenticates with a bearer token from an issuer that Consul trusts.
+"""Logins: a program authenticates with a bearer token from a trusted token issuer.
 
 | module | responsibility |
 |---|---|

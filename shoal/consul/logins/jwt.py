@@ -24,8 +24,8 @@ ALGORITHMS: Final = (
     *("RS256", "RS384", "RS512", "ES256", "ES384", "ES512", "PS256", "PS384", "PS512", "EdDSA"),
 )
 
-#: The default lifetime of a token that lacks a start time or an expiration time, and the default
-#: clock skew, both in seconds.
+#: `_LEEWAY` is the default lifetime of a token that lacks a start time or an expiration time.
+#: `_SKEW` is the default allowed clock skew. Both are in seconds.
 _LEEWAY, _SKEW = 150.0, 60.0
 
 CONFIG: Final = Shape(
@@ -59,7 +59,8 @@ class Settings:
         authority: The CA certificate, in PEM, that verifies the server at `keys_url` or
             `discovery_url`; "" for the system's CAs.
         algorithms: The allowed signature algorithms.
-        audiences: The allowed audiences. A token must name at least one of them.
+        audiences: The allowed audiences. A token must name at least one of them. If this is empty,
+            a token must name no audience.
         issuer: The issuer that a token must name; "" for any issuer.
         claims: Maps claim names to the attribute names that binding rules use as `value.NAME`.
         lists: Maps the names of list claims to the attribute names that binding rules use as

@@ -57,7 +57,8 @@ async def verify(token: str, config: dict[str, Any]) -> Identity:
     """Return the identity of the service account that owns a token.
 
     Raises:
-        ConsulError: The Kubernetes API server does not recognise the token, or does not respond.
+        ConsulError: The token is malformed or is not a valid service account token, or a request to
+            the Kubernetes API server fails.
     """
     try:
         jwt.decode(token, options={"verify_signature": False})  # Kubernetes verifies it

@@ -60,8 +60,8 @@ class LoginService:
             meta: Metadata for the description of the new token.
 
         Raises:
-            ConsulError: The auth method is unknown, the bearer token is invalid, or no binding rule
-                matches.
+            ConsulError: The auth method is unknown, the bearer token is invalid, the request to the
+                token issuer fails, or the binding rules grant no role or identity.
         """
         replica = self._node.replica_here
         assert replica is not None, "only servers have a login service"
@@ -140,7 +140,7 @@ async def check_method(method: Record) -> None:
     can be fetched.
 
     Raises:
-        ConsulError: The auth method is invalid, or the issuer does not respond.
+        ConsulError: The auth method is invalid, or the issuer's public keys cannot be fetched.
     """
     if method["Type"] not in FIELDS:
         raise invalid(f"Type should be one of: [{' '.join(FIELDS)}]")

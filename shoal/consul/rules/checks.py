@@ -105,6 +105,8 @@ def seconds(definition: Mapping[str, Any], name: str, default: float) -> float:
 def output_max(definition: Mapping[str, Any], limit: int = 0) -> int:
     """Return a check's output limit in bytes: its `OutputMaxSize`, capped by the agent's `limit`.
 
+    A `limit` of 0 sets no cap. If the check sets no `OutputMaxSize` either, return `OUTPUT_MAX`.
+
     >>> output_max({}), output_max({}, 9), output_max({"OutputMaxSize": 5}, 9)
     (4096, 9, 5)
     """

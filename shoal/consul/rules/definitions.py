@@ -238,10 +238,11 @@ def _tagged_addresses(given: Definition | None, address: str, port: int) -> Defi
 
 
 def validate_check(check: Definition) -> None:
-    """Reject a check whose fields contradict each other.
+    """Reject an invalid health check definition.
 
     Raises:
-        Invalid: The fields contradict each other.
+        Invalid: The fields contradict each other, a required `Interval` or `TTL` is missing or not
+            positive, or `OutputMaxSize` is negative.
     """
     interval, ttl = check.get("Interval", 0), check.get("TTL", 0)
     is_run = any(check.get(name) for name in ("ScriptArgs", "HTTP", "TCP", "GRPC", "H2PING"))
@@ -266,8 +267,8 @@ def validate_check(check: Definition) -> None:
 def kind_of(check: Definition) -> str:
     """Return a health check's type, such as "http" or "ttl"; "" if no field selects a type.
 
-    If the definition has fields of several types, the first of these types applies: alias, docker,
-    grpc, http, ttl, tcp, script, h2ping.
+    If the definition has fields of several types, the type that comes first in this order applies:
+    alias, docker, grpc, http, ttl, tcp, script, h2ping.
 
     >>> kind_of({"HTTP": "http://localhost/", "TCP": "localhost:80"}), kind_of({"TTL": 5})
     ('http', 'ttl')

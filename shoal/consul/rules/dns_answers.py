@@ -88,7 +88,7 @@ def meta_records(name: str, ttl: int, node: Mapping[str, Any]) -> Iterator[Recor
     """Yield a TXT record `key=value` for each pair in a node's `Meta`.
 
     If a metadata key begins with "rfc1035-", its record contains only the value. Pairs whose key
-    begins with "consul-" come last, because the answer may be truncated.
+    begins with "consul-" come last, so that truncating the answer drops them before user metadata.
     """
     pairs = (node.get("Meta") or {}).items()
     for key, value in sorted(pairs, key=lambda pair: pair[0].startswith("consul-")):
@@ -160,9 +160,9 @@ def service_answer(
 ) -> Answer:
     """Return the answer with the addresses of a service's instances.
 
-    The answer contains a CNAME record only if no instance has an IP address of the requested type.
-    In that case, the answer covers only one instance. A name that has a CNAME must have no other
-    records (RFC 1034, 3.6.2).
+    A name that has a CNAME record must have no other records (RFC 1034, 3.6.2). The answer
+    therefore contains a CNAME record only if no instance has an IP address of the requested type,
+    and such an answer covers only one instance. An SRV query is answered with SRV records instead.
     """
     if kind == "SRV":
         return _srv_answer(config, question, ttl, instances, known)

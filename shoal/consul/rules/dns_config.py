@@ -31,10 +31,12 @@ class DnsConfig:
             `*`.
         only_passing: Whether answers omit instances with a warning, in addition to critical
             instances.
-        enable_truncate: Whether the TC flag is set in a truncated answer.
+        enable_truncate: Whether the TC flag is set in a truncated answer. A truncated answer with a
+            CNAME record has the flag regardless of this setting.
         udp_answer_limit: The maximum number of records in a UDP answer to a client without
-            EDNS.
-        a_record_limit: The maximum number of addresses in any answer; 0 for no limit.
+            EDNS. Answers with a CNAME record are exempt.
+        a_record_limit: The maximum number of instance IP addresses in an answer about a service; 0
+            for no limit. SRV answers are not limited by this setting.
         disable_compression: Whether DNS name compression is disabled.
         enable_additional_node_meta_txt: Whether node and SRV answers include the node's metadata as
             TXT records in the additional section.

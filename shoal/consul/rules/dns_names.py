@@ -1,8 +1,11 @@
 """Parses DNS names into lookups of nodes, services, prepared queries and addresses.
 
+The following forms may precede the Consul domain. DC is a datacenter, and HEX is an IP address in
+hexadecimal.
+
 NODE.node[.DC]              the name of a node may contain dots
 [TAG.]NAME.service[.DC]     a tag may also contain dots
-_NAME._TAG.service[.DC]     RFC 2782; the tag `tcp` means any
+_NAME._TAG.service[.DC]     RFC 2782; the tag `tcp` matches every instance
 QUERY.query[.DC]
 HEX.addr[.DC]
 """

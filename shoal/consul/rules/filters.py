@@ -7,8 +7,8 @@
 
 A `Fields` value maps each field of a response to the field's type. If a selector passes through a
 list of records, the comparison is true if it is true for any record in the list. If a selector
-names a key that a map lacks, the operators `==`, `in` and `is not empty` are false, and all other
-operators are true.
+names a key that a map lacks, comparisons with `==`, `in`, `contains` and `is not empty` are false,
+and comparisons with all other operators are true.
 
 Source: hashicorp/go-bexpr.
 """
@@ -70,7 +70,8 @@ def compile_filter(expression: str, fields: Fields) -> Test:
     """Compile an expression into a predicate.
 
     Raises:
-        FilterError: `expression` is invalid, or does not match `fields`.
+        FilterError: `expression` is invalid, names a field that is not in `fields`, or uses an
+            operator or value that does not suit the field's type.
 
     >>> test = compile_filter('Port == 80 and "a" in Tags', {"Port": NUMBER, "Tags": [TEXT]})
     >>> test({"Port": 80, "Tags": ["a"]}), test({"Port": 80, "Tags": None})

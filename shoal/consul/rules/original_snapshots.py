@@ -15,8 +15,8 @@ import msgpack
 from shoal.consul.rules.archives import BadArchive
 
 #: The record types that are imported, by type byte. Sessions are not imported, because a session is
-#: valid only in the cluster that created it. The remaining record types are recreated by the
-#: servers and agents, or belong to the service mesh.
+#: valid only in the cluster that created it. All other record types are skipped too, such as
+#: coordinates, auth methods, binding rules, autopilot settings and service mesh records.
 _TYPES: Final = {
     0: "registrations",
     2: "keys",

@@ -205,7 +205,10 @@ def texts(value: Any, field: str) -> list[str]:
 
 
 def map_of(kind: Kind) -> Kind:
-    """Return a decoder for a JSON object with any keys, which decodes each value with `kind`."""
+    """Return a decoder for a JSON object with any keys, which decodes each value with `kind`.
+
+    Keys whose value is null are dropped.
+    """
 
     def read(value: Any, field: str) -> dict[str, Any]:
         if not isinstance(value, dict):

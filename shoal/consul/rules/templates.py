@@ -42,7 +42,7 @@ def render(query: Mapping[str, Any], name: str) -> dict[str, Any]:
     `name` must begin with the query's name.
 
     Raises:
-        BadTemplate: The template has an unknown variable.
+        BadTemplate: The template has an unknown variable, or a malformed `${...}` expression.
 
     >>> service = {"Service": "${name.suffix}", "Tags": ["${match(1)}"]}
     >>> template = {"Regexp": "^geo-(.)", "RemoveEmptyTags": False}

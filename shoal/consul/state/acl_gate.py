@@ -2,8 +2,8 @@
 
 Permissions are checked against ACL settings in the replicated state, which the leader writes after
 its election. Until that write is applied, the state has no ACL settings, or has the settings from
-before the servers restarted with a new configuration. The gate is local to one server. The gate
-controls which reads and proposals that server accepts, and never affects how a log entry is
+before the servers restarted with a new configuration. Each server has its own `AclGate`, which
+controls which reads and proposals the server accepts. The gate never affects how a log entry is
 applied.
 """
 

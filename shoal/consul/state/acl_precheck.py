@@ -1,9 +1,10 @@
-"""Pre-checks the permissions of a write for each record, during a rolling upgrade.
+"""Checks a write's permission for each record that it changes, during a rolling upgrade.
 
 Older servers do not check the permission for every record that a write changes. All servers must
 apply a log entry identically, so no server makes these per-record checks while applying log entries
-until the last server is upgraded. In the meantime, an upgraded server runs each write as a dry run
-with those checks. The server rejects a forbidden write instead of sending the write to the leader.
+until the last server is upgraded. During the upgrade, an upgraded server first runs each write that
+it receives as a dry run with the per-record checks. The server rejects a forbidden write instead of
+sending the write to the leader.
 """
 
 from __future__ import annotations
@@ -52,6 +53,6 @@ def refusal(replica: ConsulReplica, call: Call) -> Any:
         if error.status == 403:
             raise
         return None
-    except Exception:  # noqa: BLE001 - this was only a dry run, and the error is logged
+    except Exception:  # noqa: BLE001 - this was only a dry run; the real write reports the error
         return None
     return answer if call.name == name_of(transactions.run) and answer[1] else None

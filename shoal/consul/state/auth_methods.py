@@ -1,8 +1,8 @@
 """Reads and writes auth methods, binding rules, and the ACL tokens that logins create.
 
 Servers that predate auth methods reject the functions of this module. Upgraded servers therefore
-also reject the writes while any older server is in the cluster, because the replicas would
-otherwise diverge.
+also reject changes to auth methods and binding rules, and logins, until all servers are upgraded.
+Otherwise the replicas would diverge.
 
 The behavior follows Consul's HTTP API documentation and the responses of Consul 1.7.3.
 """

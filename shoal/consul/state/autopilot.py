@@ -37,7 +37,8 @@ def _need(state: Reader, level: Level) -> None:
 def configure(state: Draft, wanted: Record, cas: int | None) -> bool:
     """Replace the autopilot settings, and return whether they were written.
 
-    If `cas` is not None, `cas` must equal the stored `ModifyIndex`, or 0 if no settings are stored.
+    If `cas` is not None, the settings are written only if `cas` equals their stored `ModifyIndex`.
+    If no settings are stored, that index counts as 0.
     """
     _need(state, WRITE)
     known = state.record(*_NAME)
@@ -74,7 +75,7 @@ def configuration(state: Reader) -> Found:
 
 
 def allowed(state: Reader) -> Found:
-    """Reject a request that lacks `operator:read`, which reading the servers' health requires."""
+    """Reject a request that lacks `operator:read`, the permission to read the servers' health."""
     _need(state, READ)
     return Found(None, 0)
 

@@ -107,11 +107,13 @@ WRITES: Final = {name: call for name, call in _ALL.items() if name not in READS}
 #: The functions that need no valid token, because they check the token themselves or return no
 #: secret.
 OPEN: Final = frozenset({"tokens.own", "rights.resolve", "servers.consensus"})
-#: The functions that may return data or change the state without checking a permission. The ACL
-#: bootstrap runs before any token exists that could authorise the bootstrap. A prepared query runs
-#: with the permissions of the token stored in the query. A request that reads a legacy token, or
-#: logs out, already contains the token's secret. A call of any other function is rejected if the
-#: function returns data or changes the state without checking a permission.
+#: The functions that may return data or change the state without checking a permission of the
+#: request's token. A call of any other function that does so is rejected. Besides the functions in
+#: `OPEN`, the exemptions have these reasons:
+#:
+#: - The ACL bootstrap runs before any token exists that could authorise the bootstrap.
+#: - A prepared query that stores a token runs with the permissions of the stored token.
+#: - A request that reads a legacy token, or logs out, already contains the token's secret.
 UNASKED: Final = OPEN | {
     "tokens.bootstrap",
     "auth_methods.log_out",

@@ -1,4 +1,4 @@
-"""`/v1/catalog`: registration of nodes, services and checks, and its permission checks.
+"""`/v1/catalog`: registers and lists nodes, services and checks, and checks ACL permissions.
 
 Source: Consul agent/consul/catalog_endpoint.go, agent/consul/acl.go.
 """
@@ -96,8 +96,9 @@ def register(state: Draft, request: Record, datacenter: str) -> bool:
 def deregister(state: Draft, node: str, service: str, check: str) -> bool:
     """Deregister a service, a health check or a whole node from the catalog; return True.
 
-    The service is removed if `service` is set, otherwise the check if `check` is set, and otherwise
-    the node with its services and checks. Unknown records are ignored.
+    If `service` is set, that service is removed. Otherwise, if `check` is set, that check is
+    removed. If neither is set, the node is removed with its services and checks. An unknown record
+    is ignored if the token may write the node; otherwise the request is rejected.
     """
     if not node:
         raise ConsulError(500, "Must provide node")
@@ -198,7 +199,7 @@ def _need_service(state: Draft, name: str) -> None:
 
 
 def nodes(state: Reader, meta: dict[str, str], near: str) -> Found:
-    """Return the nodes whose metadata contains all the pairs in `meta`."""
+    """Return the readable nodes whose metadata contains all the pairs in `meta`."""
     shown = [
         node
         for node in state.records("nodes")
@@ -208,7 +209,7 @@ def nodes(state: Reader, meta: dict[str, str], near: str) -> Found:
 
 
 def services(state: Reader, meta: dict[str, str]) -> Found:
-    """Return the tags of all services, keyed by service name.
+    """Return the tags of each service that the request may read, keyed by service name.
 
     Only instances on nodes whose metadata contains all the pairs in `meta` are considered.
     """

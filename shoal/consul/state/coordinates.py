@@ -38,7 +38,7 @@ def update(state: Draft, node: str, segment: str, coordinate: Record) -> None:
 
 
 def nodes(state: Reader, near: str) -> Found:
-    """Return the coordinates of all nodes."""
+    """Return the coordinates of the nodes that the request may read."""
     shown = [
         _describe(record)
         for record in state.records("coordinates")

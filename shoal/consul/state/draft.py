@@ -105,7 +105,11 @@ class Draft(Reader):
         self._written.pop(key, None)
 
     def forget(self, *names: str) -> None:
-        """Delete the marker key that records the last change of a service without instances."""
+        """Delete the marker key that records a service's last change.
+
+        The caller does this after removing the service's last instance. `names` is `SERVICE` and
+        the service name.
+        """
         key = path("changed", *names)
         self._touched.pop(key, None)
         self._write_row(key, None)
@@ -113,8 +117,8 @@ class Draft(Reader):
     def begins(self, *names: str) -> bool:
         """Return True for the first call with these `names` since the last commit, else False.
 
-        Use this method to avoid repeating work that a write needs only once, however many records
-        change.
+        `names` identifies a task that is needed only once per commit, even if many records change.
+        The caller skips the task if the result is False.
         """
         is_first = names not in self._begun
         self._begun.add(names)

@@ -48,7 +48,7 @@ def checks(state: Reader, name: str, meta: dict[str, str], near: str) -> Found:
 
 
 def status(state: Reader, wanted: str, meta: dict[str, str], near: str) -> Found:
-    """Return all checks with the status `wanted`; "any" selects every check."""
+    """Return the readable checks with the status `wanted`; "any" matches every status."""
     shown = [
         tagged(check)
         for check in readable(state, state.records("checks"))
@@ -74,7 +74,7 @@ def instances(state: Reader, name: str, tags: list[str], meta: dict[str, str]) -
     """Yield the instances of the service `name`, each with its node and its health checks.
 
     Only instances that match `tags` and the node metadata `meta`, and that the request may read,
-    are included. Missing tags remain None instead of becoming [].
+    are included. A record without tags has None for its tags; `service` converts None to [].
     """
     checks_at = cache(partial(checks_by_service, state))
     for record, instance in instances_of(state, name):

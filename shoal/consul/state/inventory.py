@@ -101,8 +101,9 @@ def service_index(state: Reader, name: str, *tables: str) -> tuple[int, Watch]:
     Args:
         state: The request's view of the replicated state.
         name: The name of the service.
-        tables: The fallback tables. If the service has no instances and no service has ever been
-            removed, the index of the last change to these tables is returned.
+        tables: The fallback tables. For a service without instances, the returned index is the
+            index at which any service last lost its final instance. If that has never happened, the
+            index of the last change to `tables` is returned.
     """
     name = name.lower()
     watch = (KEY_WATCH, path("changed", SERVICE, name))

@@ -55,7 +55,7 @@ def tree(state: Reader, prefix: str) -> Found:
 
 
 def names(state: Reader, prefix: str, separator: str) -> Found:
-    """Return the key names that begin with `prefix`, without duplicates.
+    """Return the readable key names that begin with `prefix`, without duplicates.
 
     Unless `separator` is "", each name is truncated after the first `separator` that follows the
     prefix.
@@ -81,7 +81,7 @@ def _need_list(state: Reader, prefix: str) -> None:
 
 
 def _readable(state: Reader, prefix: str) -> Iterator[Row]:
-    """Return the entries below a prefix that the request may read."""
+    """Return the entries under `prefix`, omitting those that the request may not read."""
     rows, access = state.store.records(prefix), state.access
     if access.allows_all(prefix, READ):
         return rows
@@ -113,8 +113,9 @@ def put(
 ) -> bool:
     """Write a KV entry; return False if the check-and-set, lock or unlock condition fails.
 
-    `acquire` and `release` are the ID of a session that locks or unlocks the key. `cas` is the
-    required `ModifyIndex`, and is ignored if `acquire` or `release` is given.
+    `acquire` is the ID of a session that locks the key, and `release` is the ID of a session that
+    unlocks the key. `cas` is the required `ModifyIndex`, and is ignored if `acquire` or `release`
+    is given.
     """
     need(state.access, "key", key, WRITE)
     command: Command

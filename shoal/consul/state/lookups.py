@@ -1,4 +1,4 @@
-"""In-memory secondary indexes, which find records by name or by service.
+"""In-memory secondary indexes, which find records by name, by node or by service ID.
 
 The indexes are not part of the replicated state. A directory is a group of records with a common
 key prefix, such as all policies or one node's checks. Each server builds the index of a directory

@@ -20,7 +20,7 @@ _TABLES: Final = ("nodes", "services", "checks")
 
 
 def nodes(state: Reader) -> Found:
-    """Return all nodes with their services and checks."""
+    """Return the nodes, with their services and checks, that the request may read."""
     shown = [
         _whole(state, node)
         for node in state.records("nodes")

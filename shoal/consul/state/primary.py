@@ -15,7 +15,10 @@ COPIED: Final = "copied"
 
 
 def primary_of(state: Draft) -> str:
-    """Return the primary datacenter, or "" if the local datacenter is the primary."""
+    """Return the primary datacenter, or "" if the local datacenter is the primary.
+
+    The result is also "" while `state.checks_records` is false, which is during a rolling upgrade.
+    """
     settings = state.record("settings", "acl") if state.checks_records else None
     return "" if settings is None else str(settings.get("Primary", ""))
 

@@ -220,7 +220,7 @@ def run(state: Reader, record: Record, here: str, near: str, seed: int) -> list[
 
 
 def _by_rights_of(state: Reader, token: str) -> Reader:
-    """Return a `Reader` of the same state with the permissions of the secret `token`.
+    """Return a `Reader` of the same state with the permissions of the ACL secret ID `token`.
 
     Raises:
         ConsulError: The token is unknown or has expired.
@@ -244,8 +244,8 @@ def _is_fine(instance: Record, *, only_passing: bool, ignored: list[str] | None)
 def resolve(state: Reader, name: str) -> Record | None:
     """Return the prepared query that `name` refers to, or None.
 
-    `name` is tried as an ID, and then as an exact name. Otherwise, the template whose name is the
-    longest prefix of `name` is rendered and returned.
+    `name` is tried as an ID, and then as a query's full name, ignoring case. If neither matches,
+    the template whose name is the longest prefix of `name` is rendered and returned.
     """
     if check_uuid(name) is None:
         record = state.record("queries", name)

@@ -24,8 +24,8 @@ Row: TypeAlias = tuple[str, bytes, int, int]
 KEY_WATCH: Final = "key"
 PREFIX_WATCH: Final = "prefix"
 
-#: The prefix of the marker keys that record the last change of each table. A blocking query on
-#: internal tables, such as the catalog, watches this prefix.
+#: The prefix of the marker keys that record the last change of each table. A blocking query
+#: watches this prefix unless its `Found` sets another `watch`.
 CHANGED: Final = f"{ROOT}changed/"
 
 
@@ -50,7 +50,7 @@ class Found:
 class Shown:
     """A list of rows that are converted to the response format lazily, during iteration.
 
-    Lazy conversion reduces the time for which a long list blocks the event loop to about a tenth.
+    With lazy conversion, a long list blocks the event loop for only about a tenth of the time.
     Rows are immutable, so the list reflects the state at the time the list was created.
 
     Args:

@@ -5,11 +5,12 @@ that index for its table, and for every service whose health the write may affec
 loses its last instance, the service's index is deleted, and the index `VANISHED`, which all removed
 services share, is updated instead.
 
-The public functions check the permission for both the old and the new version of a record. Deleting
-dependent records, such as a node's services and checks, needs no additional permission.
+If `Draft.checks_records` is true, the public write functions check the permission for both the old
+and the new version of a record. Deleting dependent records, such as a node's services and checks,
+needs no additional permission.
 
-Deviation from Consul: Consul checks only the permission for a node's new name, so a client can
-replace any node whose ID the client knows.
+Deviation from Consul: Shoal requires permission for both the old and the new name of a renamed
+node. Consul checks only the new name, so a Consul client can replace any node whose ID it knows.
 
 Source: Consul agent/consul/state/catalog.go.
 """

@@ -133,10 +133,10 @@ class ConsulReplica(Replica):
         self._recovered_at = 0 if recovered is None else recovered.mod_revision
 
     def skip_to(self, index: int) -> None:
-        """Advance the replica's applied index to `index`, and record that index as a recovery.
+        """Advance the replica's applied index to `index`, and record it as the recovery index.
 
-        Every later read reports an index of at least `index`, so all waiting blocking queries
-        return.
+        This method is called when a cluster is recovered from one server. Every later read reports
+        an index of at least `index`, so all waiting blocking queries return.
         """
         super().skip_to(index - 1)
         self.store.apply(Put(_RECOVERED, b"\x80"), index=index)  # an empty record
@@ -384,7 +384,8 @@ class ConsulReplica(Replica):
 def _check_asked(call: Call, access: Access) -> None:
     """Reject a call whose function has not checked any ACL permission.
 
-    This check guards against a missing permission check. The functions in `UNASKED` are exempt.
+    This is a safeguard against a state function that omits its permission check by mistake. The
+    functions in `UNASKED` are exempt.
 
     Raises:
         ConsulError: The call should have checked a permission, but did not.
@@ -395,7 +396,7 @@ def _check_asked(call: Call, access: Access) -> None:
 
 @attrs.frozen
 class _TooLargeYet(TooLarge):
-    """A value is too large for older servers."""
+    """A value exceeds the size limit of the servers that have not been upgraded yet."""
 
     def __str__(self) -> str:
         return f"{TooLarge.__str__(self)} until all servers are upgraded"
@@ -433,7 +434,7 @@ def _rejection(error: Exception) -> bytes:
 
 
 def split_found(data: bytes) -> tuple[bytes, int]:
-    """Split an encoded read response into its still encoded result and its applied index.
+    """Split an encoded read response into the result, left encoded, and the applied index.
 
     The applied index is the store's index at the time of the read (`Found.seen`).
 

@@ -30,7 +30,7 @@ ACL: Final = "acl"
 #: key.
 _CHANGED: Final = path("changed", ACL)
 
-#: The maximum number of tokens whose permissions are cached.
+#: The maximum number of tokens whose permissions are cached, and of cached decisions per token.
 _CACHE_MAX: Final = 1024
 
 

@@ -1,8 +1,9 @@
 """Sessions: `/v1/session`.
 
-A Consul session consists of a `kvstore` session, which holds the locks and the TTL, and a record
-with the session's API fields, which the `kvstore` session owns. When the session ends, the record
-is deleted and the locks are released in one step.
+A Consul session consists of a `kvstore` session and a record. The `kvstore` session holds the locks
+and the TTL, and owns the record. The record holds the session's API fields. When the session ends,
+the record is deleted and the locks are released in one step. If the session's `Behavior` is
+"delete", the locked keys are deleted instead of released.
 
 Source: Consul agent/consul/session_endpoint.go, agent/consul/state/session.go.
 """
@@ -110,7 +111,7 @@ def info(state: Reader, id_: str) -> Found:
 
 
 def sessions(state: Reader, node: str) -> Found:
-    """Return all sessions, or the sessions of one node."""
+    """Return the readable sessions of `node`, or of all nodes if `node` is ""."""
     found = state.matching(node, "sessions") if node else state.records("sessions")
     shown = [session for session in found if state.access.allows("session", session["Node"], READ)]
     return _found(state, shown)
@@ -123,7 +124,7 @@ def _found(state: Reader, shown: list[Record]) -> Found:
 def _check_ttl(text: str, least: int) -> int:
     """Parse a session's TTL, and return nanoseconds, or 0 if the session has no TTL.
 
-    A TTL below `least` nanoseconds or above 24 hours is rejected.
+    A nonzero TTL below `least` nanoseconds or above 24 hours is rejected.
     """
     if not text:
         return 0

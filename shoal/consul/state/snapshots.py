@@ -43,7 +43,11 @@ def stage(state: Draft, id_: str, place: int, part: bytes) -> None:
 
 
 def restore(state: Draft, id_: str) -> None:
-    """Replace the whole state with the snapshot whose parts were uploaded under `id_`."""
+    """Replace the state with the snapshot whose parts were uploaded under `id_`.
+
+    If `state.checks_records` is true, the cluster keeps its current ACL settings, such as the
+    default policy. Tokens, policies and roles come from the snapshot.
+    """
     need(state.access, "acl", "", WRITE)
     reader = SnapshotReader(Store.importer)
     try:

@@ -128,8 +128,9 @@ def bootstrap(state: Draft, accessor: str, secret: str, reset: int) -> Record:
         secret: The secret ID of the new token.
         reset: The reset index in the file `acl-bootstrap-reset`, which an operator writes to allow
             another bootstrap; 0 if there is no file. The reset index must equal the index of the
-            previous bootstrap. The index is accepted only from a token with ACL write permission,
-            such as the servers' internal token, because any client could guess the index.
+            previous bootstrap. Any client could guess that index, so a reset also needs a token
+            with ACL write permission, such as the servers' internal token. The permission is
+            checked only if `state.checks_records` is true.
     """
     if primary := primary_of(state):
         raise denied(f"the first token is made in the primary datacenter, {primary}")

@@ -6,9 +6,9 @@ r"""The layout of internal records: hidden keys in the same store as the keys of
     \0consul/changed/service/NAME   rewritten whenever the health of the service may have changed
 
 A record's `CreateIndex` and `ModifyIndex` are the indexes of the record's key. Writing an identical
-record changes nothing. The `ModifyIndex` of a key under `changed` is the index of the last change
-to that table or service. A blocking query on the catalog watches only keys under `changed`,
-regardless of how many records the query reads.
+record changes nothing, unless `Draft.put` is called with `is_change`. The `ModifyIndex` of a key
+under `changed` is the index of the last change to that table or service. A blocking query on the
+catalog watches only keys under `changed`, regardless of how many records the query reads.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ Record: TypeAlias = dict[str, Any]
 
 ROOT: Final = "\0consul/"
 
-#: The names under `changed` that are not table names: one for individual services, and one for
-#: removed services.
+#: Names under `changed` that are not table names. `SERVICE` holds one marker key per service.
+#: `VANISHED` is the marker key that is rewritten whenever a service loses its last instance.
 SERVICE: Final = "service"
 VANISHED: Final = "vanished"
 

@@ -17,8 +17,9 @@ class Lookup(NamedTuple):
 
     Attributes:
         kind: The kind of data: "datacenters", "key", "nodes", "service", "services" or "tree".
-        name: The key, prefix or service to look up, optionally followed by `@DATACENTER`. Kinds
-            that list all nodes, services or datacenters need no name.
+        name: The key, prefix or service to look up, optionally followed by `@DATACENTER`. A service
+            has the form `[TAG.]NAME[|STATUS]`. Kinds that list all nodes, services or datacenters
+            need no name.
     """
 
     kind: str
