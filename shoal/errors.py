@@ -1,7 +1,8 @@
 """The exception hierarchy of members and nodes.
 
-An exception's message suggests a remedy, and its `__cause__` contains the underlying error. Invalid
-arguments raise `ValueError` or `TypeError` instead.
+An exception's message describes the problem, and often suggests a remedy. If there is an underlying
+error, `__cause__` contains that error. Invalid arguments raise `ValueError` or `TypeError`, not a
+`ShoalError`.
 """
 
 from __future__ import annotations
@@ -51,7 +52,11 @@ class CannotJoin(ShoalError):
 
 
 class Unreachable(ShoalError):
-    """No server responded at an address, or its response could not be decoded."""
+    """No usable response came from an address.
+
+    For example, no server responded, the server rejected a request for its member list, or the
+    response could not be decoded.
+    """
 
 
 class Refused(ShoalError):

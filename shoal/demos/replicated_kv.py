@@ -42,7 +42,11 @@ LIMIT = 120.0
 
 
 class Server(NodeCore):
-    """A store server that responds to any relay request with its Raft status and state digest."""
+    """A store server that reports its Raft status and state digest to the demonstration.
+
+    The server sends this report in response to every relay request, which is the request type that
+    normally forwards a call to another cluster.
+    """
 
     async def _relay(self, data: bytes) -> Answer:  # noqa: ARG002 - there is only one question
         store = self.machine.store
@@ -133,8 +137,9 @@ class Load:
         recorder: The history of all operations.
         done: The number of operations that received a response.
         unknown: The number of operations that have an unknown outcome.
-        written_at: The `time.monotonic()` time of the last response to a write.
-        longest_gap: The longest time without a response to a write, in seconds.
+        written_at: The `time.monotonic()` time at which the last write ended, with a response or
+            with an unknown outcome.
+        longest_gap: The longest time in which no write ended, in seconds.
     """
 
     def __init__(self, node: shoal.Node) -> None:

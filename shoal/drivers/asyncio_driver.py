@@ -159,10 +159,11 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._arm()
 
     def wake_by(self, at: float | None) -> None:
-        """Schedule `handle_timeout` no later than the event-loop time `at`; None does nothing.
+        """Reset the timer from `next_timeout`, unless the timer is already due by the time `at`.
 
-        This method is cheaper than `pump`. It is sufficient after an input that produced no outputs
-        and only changed `next_timeout`.
+        `at` is a new deadline of the state machine in event-loop time; if `at` is None, the call
+        has no effect. This method is cheaper than `pump`, and can replace `pump` after an input
+        that produced no outputs and only changed `next_timeout`.
         """
         if at is not None and (self._armed_for is None or at < self._armed_for):
             self._arm()

@@ -4,7 +4,8 @@ The driver tracks which groups may have outputs, and each group's next timeout. 
 independent of each other. Their heartbeats share a frame because the driver does two things:
 
 - The driver handles timeouts at multiples of `grain` seconds, which delays them slightly. A group
-  counts its next period from the delayed time, so groups that were due together stay synchronised.
+  measures its next heartbeat interval from the delayed time, so groups that were due together stay
+  synchronised.
 - The driver collects the outputs of all groups that had an input, and batches the messages by
   receiver (`raft.codec.encode_batch`).
 
@@ -81,7 +82,10 @@ class Groups:
                 self.machine(group).receive(message, now)
 
     def unreachable(self, peer: str, now: float) -> None:
-        """Report to all groups that `peer` is unreachable, which wakes the groups `peer` leads."""
+        """Report to all groups that `peer` is unreachable.
+
+        The report wakes the quiescent groups whose leader is `peer`.
+        """
         for group in self._machines:
             self.machine(group).unreachable(peer, now)
 

@@ -1,7 +1,8 @@
 """Code shared by all drivers: the `Machine` protocol, and binding UDP and TCP to one port.
 
 A driver connects a sans-I/O state machine to sockets and timers. This module is independent of any
-event loop. If you copy a driver into your own project, copy this module too.
+event loop. If you copy a driver into your own project, copy this module too. The drivers and this
+module also import socket helpers from `shoal.net.sockets`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Calls from other event loops and threads that are in flight on the I/O thread."""
+"""In-flight calls that other event loops and threads have submitted to the I/O thread."""
 
 from __future__ import annotations
 

@@ -2,7 +2,8 @@
 
 An application may block its own event loop for longer than a request's timeout. The response may
 arrive during that time without being read. `DeadlineClock` therefore stops while the loop is
-blocked. Afterwards, no request times out before the loop has had time to read its sockets.
+blocked. Afterwards, the clock waits `READING` seconds before it fires any timer, so that the loop
+can read its sockets. The wait is not extended if the loop is blocked again during the wait.
 """
 
 from __future__ import annotations
@@ -87,7 +88,8 @@ class DeadlineClock:
     def _look(self) -> None:
         """Fire the timers that are due.
 
-        If this callback runs late because the event loop was blocked, call `_read_first` instead.
+        If this callback runs late because the event loop was blocked, call `_read_first` instead,
+        unless `_read_first` has already delayed this check.
         """
         loop = asyncio.get_running_loop()
         now = loop.time()

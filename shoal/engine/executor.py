@@ -17,7 +17,11 @@ _T = TypeVar("_T")
 
 
 def in_thread(function: Callable[_P, _T], /, *args: _P.args, **options: _P.kwargs) -> Future[_T]:
-    """Call a function in a new daemon thread, which does not delay the program's exit."""
+    """Call a function in a new daemon thread, which does not delay the program's exit.
+
+    If no thread can be started, as during interpreter shutdown, the function runs in the calling
+    thread.
+    """
     future: Future[_T] = Future()
 
     def work() -> None:

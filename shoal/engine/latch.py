@@ -11,7 +11,10 @@ from shoal.engine.mailbox import resolve
 
 
 class Latch:
-    """An `asyncio.Event` without `clear` that any thread may set and any event loop may await."""
+    """A flag that any thread may set and any event loop may wait for.
+
+    Unlike an `asyncio.Event`, a latch cannot be cleared.
+    """
 
     __slots__ = ("_subscribers", "is_set")
 

@@ -71,7 +71,7 @@ class ThreadEngine:
         RuntimeError: The thread can't run an event loop.
 
     Attributes:
-        calls: The calls in flight.
+        calls: The calls that have a running task. Operations started with `call` have no task.
         answered: The callback queues (`Mailbox`) of callers that have undelivered results. The
             engine wakes the event loops of these callers before it next waits for I/O.
         is_over: Whether the engine has stopped accepting calls.
@@ -186,7 +186,11 @@ class ThreadEngine:
         return self.wait(answer())
 
     def look(self, question: Callable[[], _T]) -> _T:
-        """Call a read-only function while the engine is paused, and return its result."""
+        """Call a read-only function while the engine is paused, and return its result.
+
+        If the engine is busy and cannot be paused, the function runs on the engine's thread
+        instead.
+        """
         self._check()
         if not self.pause():
             return self.ask(question)  # queue the call, because the engine may stay busy for long
@@ -264,7 +268,7 @@ class ThreadEngine:
     # --- lifecycle
 
     async def end(self) -> None:
-        """Stop the thread after the calls in flight have finished."""
+        """Stop the thread after the tasks in `calls` finish, and wait until it has exited."""
         if self.is_forked:
             return
         caller = own_mailbox()
@@ -275,7 +279,7 @@ class ThreadEngine:
         self._thread.join()
 
     def end_now(self) -> None:
-        """Stop the thread after the calls in flight, and block until it has exited."""
+        """Stop the thread after the tasks in `calls` finish, and block until it has exited."""
         if not self.is_forked:
             self._post(self._over.set)
             self._thread.join()

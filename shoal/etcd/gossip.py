@@ -1,11 +1,12 @@
 """Distributes the gossip encryption key among servers that use peer TLS.
 
-etcd has no flag for such a key, so the servers generate one. The initial member with the lowest
-name generates the key, after all other members have reported that they have no key. Every other
-server polls its peers until a peer returns the key. Key requests use mutual TLS on the port of
-`--listen-peer-urls`. Each server saves the key in a file.
+etcd has no flag for such a key, so the servers generate one. In a new cluster, the initial member
+whose name sorts first generates the key, after all other members have reported that they have no
+key. Every other server polls its peers until a peer returns the key. Key requests use mutual TLS on
+the port of `--listen-peer-urls`. Each server saves the key in a file in its data directory.
 
-    answer     length of the key (1 byte), 0 if there is none yet; the key
+The response to a key request is one byte that contains the key's length, followed by the key. The
+length is 0 if the peer has no key yet.
 """
 
 from __future__ import annotations

@@ -82,8 +82,8 @@ class Server(FrontendServer):
     Attributes:
         settings: The configuration.
         node: The Shoal node that runs gossip and Raft for this server.
-        addresses: The host and port of each TCP socket on which the server accepts clients. The
-            list is empty until the server has started.
+        addresses: The bound host and port of each TCP URL in `--listen-client-urls`. The list is
+            empty until the server has bound its sockets.
     """
 
     def __init__(self, settings: Settings, faults: Faults | None = None) -> None:
@@ -254,11 +254,12 @@ def second_port(url: Url) -> int:
 def own_place(url: Url) -> str | None:
     """Resolve the peer URL `url` to the `IP:port` address that this server advertises in gossip.
 
-    Return None if the URL does not resolve to a local non-loopback address.
+    Return None if the URL's port is 0, or if the URL's host is a loopback address or cannot be
+    resolved. Also return None for a host name that resolves to another host, because the name may
+    refer to a proxy in front of this server, and a proxy would not forward gossip.
 
-    Gossip needs an IP address. On a host with several networks, the address determines which
-    network the servers use to communicate. A host name may refer to a proxy in front of this
-    server, which would not forward gossip.
+    Gossip needs an IP address. On a host with several networks, the advertised address determines
+    which network the servers use to communicate.
     """
     try:
         found = socket.getaddrinfo(*url.address, type=socket.SOCK_STREAM)[0][4]

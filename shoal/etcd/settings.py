@@ -56,7 +56,10 @@ class Url:
 
 @frozen
 class Keepalive:
-    """The `--grpc-keepalive-...` settings, in seconds; a value of 0 disables that check.
+    """The `--grpc-keepalive-...` settings, in seconds.
+
+    The server sends no pings if `interval` or `timeout` is 0. If `min_time` is 0, clients may ping
+    at any rate.
 
     Attributes:
         min_time: The minimum time that a client must wait between two pings to the server.

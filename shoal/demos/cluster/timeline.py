@@ -54,7 +54,10 @@ class Timeline:
         self.say(f"--- {text}")
 
     def note(self, observer: str, event: object) -> None:
-        """Print a member's event, unless the event was already printed."""
+        """Print an event of the member `observer`; print each membership change only once.
+
+        Some event types are ignored, and nothing is printed once `is_over` is set.
+        """
         if self.is_over:
             return
         match event:

@@ -76,7 +76,8 @@ def run(
 def report(name: str, simulation: Simulation, rounds: int) -> tuple[str, ...]:
     """Return the results table's row for the profile `name`, with the columns of `HEADS`.
 
-    To measure the drift, this function runs `simulation` for another fifth of `rounds`.
+    The drift is the mean distance that a coordinate moves in one update. To measure the drift, this
+    function runs `simulation` for `rounds // 5` more rounds, and for at least one round.
     """
     model = simulation.model
     errors = relative_errors(simulation.coordinates, model)

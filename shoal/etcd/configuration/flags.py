@@ -1,8 +1,8 @@
 """Reads etcd's settings from flags (`--data-dir`), variables (`ETCD_DATA_DIR`) or a file.
 
-If a configuration file is given, flags and variables are ignored, as in etcd. Otherwise a flag
-takes precedence over an environment variable. An empty variable, or an empty value in the file, is
-treated as unset.
+If a configuration file is given, all other flags and environment variables are ignored, as in etcd.
+Otherwise a flag takes precedence over an environment variable. An empty environment variable, or an
+empty value in the file, is treated as unset.
 """
 
 from __future__ import annotations
@@ -46,11 +46,12 @@ def read_settings(arguments: Sequence[str], environment: Mapping[str, str]) -> d
 def effective(given: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
     """Split the given settings into those that the server applies and those that it ignores.
 
-    Both dictionaries are keyed by flag name. The first holds each setting's value, and the second
-    holds the reason why the setting is ignored.
+    Return two dictionaries, keyed by flag name. The first holds the value of each applied setting.
+    The second holds the reason for each ignored setting.
 
     Raises:
-        ConfigurationError: A setting is unknown, or enables a feature that Shoal does not support.
+        ConfigurationError: A setting is unknown, or enables a feature that Shoal rejects. Unknown
+            `experimental-` flags and unknown feature gates are ignored instead.
     """
     working, ignored = {}, {}
     for written, text in (_gates(given.get("feature-gates", "")) | dict(given)).items():

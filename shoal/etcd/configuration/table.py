@@ -1,7 +1,8 @@
 """Every documented setting of etcd 3.5 and 3.6, and how Shoal supports each setting.
 
-The parser, `--help` and the manual all use this table. A setting that 3.6 renamed is listed under
-its new name, and is also accepted with the prefix `experimental-`.
+The parser and `--help` use this table, and `docs/reference/etcd-settings.md` has the same rows. A
+setting that etcd 3.6 renamed is listed under its new name. Every name is also accepted with the
+prefix `experimental-`.
 
 Source: etcd's documentation "Configuration options" and "Upgrade etcd from v3.5 to v3.6", and
 server/etcdmain/help.go, server/embed/config.go and server/features/etcd_features.go.
@@ -32,7 +33,7 @@ class Setting:
         name: The flag's name without the leading dashes.
         support: Whether the server applies, ignores or rejects the setting.
         note: For a supported setting, the difference from etcd. For any other setting, the reason
-            why it is not supported.
+            why the setting is not supported, or what to use instead.
         default: The default value of a supported setting.
         is_switch: Whether the flag may be given without a value.
     """
@@ -89,7 +90,8 @@ _WORKS: Final = {
         "the server does not start if `priv-key` is missing"
     ): "auth-token=simple",
     (
-        "both of etcd's checks enable one periodic comparison of the servers' key-value checksums; "
+        "`corrupt-check-time` and `compact-hash-check-enabled` enable the same periodic comparison "
+        "of the servers' key-value checksums; "
         "if both are enabled, the shorter interval applies; a mismatch raises the CORRUPT alarm"
     ): "corrupt-check-time=0s compact-hash-check-enabled?=false compact-hash-check-time=1m",
     (

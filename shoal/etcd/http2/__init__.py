@@ -3,7 +3,7 @@
 `connection` parses what a client sends and `sending` writes the responses; both use `frames` and
 `headers`.
 
-The `h2` package is not used, for speed. With 64 clients, a server built on `h2` handled a third as
-many requests as this implementation, and grpcio's server handled a fifth as many. This
+The `h2` package is not used, because it is slower. With 64 clients, a server built on `h2` handled
+a third as many requests as this implementation, and grpcio's server handled a fifth as many. This
 implementation also lets etcd's JSON gateway use the same port as gRPC.
 """

@@ -3,8 +3,8 @@
 The connection has no socket: the caller passes in received bytes, and outgoing bytes go to `write`.
 The connection's `Owner` is notified of requests, and responds through `sender`.
 
-A client can make the server buffer at most `stream_window` bytes for each of `streams_max`
-streams.
+A client can open at most `streams_max` concurrent streams, and can make the server buffer at most
+`stream_window` bytes of request data on each stream.
 
 Source: RFC 9113.
 """
@@ -95,7 +95,7 @@ class Connection:
     Attributes:
         sender: Sends responses, and tracks the requests in flight.
         is_over: Whether a GOAWAY frame has been queued, so that the caller must close the socket.
-        pings: The number of pings that the client has sent.
+        pings: The number of pings that the client has sent since the caller last reset this count.
         defers_ping: If true, the client's next ping is not acknowledged until `acknowledge_ping` is
             called or another ping arrives.
     """
@@ -166,7 +166,11 @@ class Connection:
     # --- from the owner
 
     def taken(self, stream: Stream) -> None:
-        """Extend a stream's flow-control window after its received messages were consumed."""
+        """Extend a stream's flow-control window after its received messages were consumed.
+
+        The window is extended only if the client has used more than half of the window and is still
+        sending.
+        """
         if stream.unconfirmed > self._stream_window // 2 and not stream.has_ended:
             self.sender.put(number_frame(WINDOW_UPDATE, stream.id, stream.unconfirmed))
             stream.unconfirmed = 0

@@ -1,9 +1,9 @@
 """HPACK header blocks: decodes request headers, and encodes the server's few response headers.
 
-Most requests repeat the previous request's headers, except for the deadline. Decoded blocks are
-therefore cached. This module decodes uncached blocks itself, five times as fast as the `hpack`
-package does. `hpack` provides only Huffman decoding and the static table. The encoder does not use
-HPACK's dynamic table.
+A client's requests usually have the same headers, unless the requests carry a deadline. The reader
+therefore caches small decoded blocks. This module decodes uncached blocks itself, five times as
+fast as the `hpack` package does. The module uses `hpack` only for Huffman decoding and the static
+table. The encoder does not use HPACK's dynamic table.
 
 Source: RFC 7541.
 """

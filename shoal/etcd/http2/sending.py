@@ -45,7 +45,7 @@ class Stream:
             sent a WINDOW_UPDATE.
         window: Bytes that the client can still accept on this stream.
         waiting: Queued parts of the response, possibly followed by the trailers.
-        drained: Called when `waiting` becomes empty.
+        drained: Called when all queued data has been sent, unless trailers have ended the stream.
     """
 
     __slots__ = ("call", "drained", "has_ended", "id", "unconfirmed", "waiting", "window")

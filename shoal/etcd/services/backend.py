@@ -179,7 +179,7 @@ class Backend:
         return self.node.begin_change(request, self._answer)
 
     async def _change_beyond(self, request: bytes) -> bytes:
-        """Raise the cluster-wide NOSPACE alarm, then replicate a request that exceeds the quota.
+        """Activate the cluster-wide NOSPACE alarm, then replicate a request that exceeds the quota.
 
         The alarm makes the servers reject the request.
         """
@@ -189,8 +189,9 @@ class Backend:
     async def monitor_quota(self) -> None:
         """Check the database size periodically, until cancelled.
 
-        Raise the NOSPACE alarm if the size has grown and exceeds this server's quota. The periodic
-        check is needed because writes through other servers also increase the size.
+        Activate the NOSPACE alarm if the size has grown since the previous check and exceeds this
+        server's quota. The periodic check is needed because writes through other servers also
+        increase the size.
         """
         while True:
             await asyncio.sleep(QUOTA_INTERVAL)

@@ -160,7 +160,10 @@ class Cluster:
         return self._answer(pb.MemberListResponse, revision=0)
 
     async def enter(self, urls: Sequence[str]) -> None:
-        """Claim the member ID that `member_add` reserved for this server's peer URLs."""
+        """Claim the member ID that `member_add` reserved for this server's peer URLs, if any.
+
+        Then record this server's name, URLs and feature level in the replicated state.
+        """
         backend = self._backend
         state, raft_id = backend.copy.state, backend.node.raft.id
         request = encoded(pb.EnterRequest(raftID=raft_id, peerURLs=urls))
@@ -221,8 +224,9 @@ class Cluster:
     async def reconcile(self) -> None:
         """Reconcile the membership periodically, until cancelled.
 
-        Each round writes the names, URLs and feature levels that servers announce through gossip to
-        the replicated state. The leader also demotes dead servers that an operator has removed.
+        Servers announce their names, URLs and feature levels through gossip. Each round calls
+        `_publish` to record these attributes in the replicated state. The leader also marks each
+        dead server that an operator has removed as `left`, so that the server stops being a voter.
         """
         while True:
             await asyncio.sleep(REMOVAL)
@@ -236,7 +240,8 @@ class Cluster:
     async def member_update(self, message: bytes, caller: Caller) -> bytes:
         """Record new peer URLs for a server.
 
-        The URLs apply until that server restarts with different flags.
+        The recorded URLs replace the gossiped peer URLs in the member list, even after the server
+        restarts with different flags. The addresses at which the servers communicate do not change.
         """
         request = parsed(pb.MemberUpdateRequest, message)
         _check(request.peerURLs)
@@ -246,7 +251,11 @@ class Cluster:
         return self._answer(pb.MemberUpdateResponse)
 
     async def member_promote(self, message: bytes, caller: Caller) -> bytes:
-        """Promote a learner; return once it is a voter."""
+        """Promote a learner, and return once the learner is a voter.
+
+        The request fails if the learner has not caught up with the leader. If the learner does not
+        become a voter within `PROMOTION` seconds, the promotion is undone and the request fails.
+        """
         raft = self._backend.node.raft
         server = await self._find(parsed(pb.MemberPromoteRequest, message).ID)
         if server.is_learner and not self._is_in_sync(server.raft_id):

@@ -62,9 +62,10 @@ async def publish_checksums(backend: Backend) -> None:
 
 
 async def verify_checksums(backend: Backend) -> None:
-    """Compare each checksum from the leader with the checksum of this server's keys.
+    """Compare the leader's latest checksum with the checksum of this server's keys.
 
-    A mismatch raises the CORRUPT alarm. The coroutine runs until it is cancelled.
+    The coroutine checks for a new checksum every `POLL_INTERVAL` seconds, until it is cancelled. A
+    mismatch activates the CORRUPT alarm.
     """
     verified = None
     while True:

@@ -1,9 +1,9 @@
 """Reads of many keys, which yield to the event loop so that Raft heartbeats are not delayed.
 
 The replica first runs the request with `count_only`, which checks the request and the user's
-permissions. A read in ascending key order then usually selects its key-value records in pages, all
-at the same revision. A read in any other order selects its records in one step. In both cases, the
-records are encoded in small batches.
+permissions. A read in ascending key order then selects its key-value records in pages, all at the
+same revision, unless the read has a limit and is at the current revision. Any other read selects
+its records in one step. In both cases, the records are encoded in small batches.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _RESPONSES, _RESPONSE_RANGE, _COUNT = b"\x1a", b"\x0a", b"\x20"
 
 
 def is_large(backend: Backend, request: Any) -> bool:
-    """Return whether a `RangeRequest` may read more than `KEYS_MAX` keys."""
+    """Estimate whether a `RangeRequest` reads more than `KEYS_MAX` keys."""
     if not request.range_end or request.count_only:
         return False
     has_low_limit = 0 < request.limit <= KEYS_MAX

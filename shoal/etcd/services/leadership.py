@@ -1,8 +1,8 @@
 """Calls that a server rejects so that the client fails over to another server.
 
 While there is no leader, a call with the metadata `hasleader` is rejected, so that the client
-neither blocks on this server nor watches a stale replica. A learner serves only its status,
-snapshots and serializable reads.
+neither blocks on this server nor watches a stale replica. A learner serves only `Status`,
+`Snapshot`, serializable `Range` requests, and gRPC's health check and reflection.
 
 Source: etcd server/etcdserver/api/v3rpc/interceptor.go.
 """

@@ -77,7 +77,10 @@ class Maintenance:
         return b"\x08\x01" if self._backend.node.raft.leader else b"\x08\x02"
 
     async def defragment(self, message: bytes, caller: Caller) -> bytes:  # noqa: ARG002
-        """Request a Raft snapshot, which rewrites the stored state without compacted history."""
+        """Request a Raft snapshot, and respond once the snapshot has started.
+
+        The snapshot rewrites the state on disk, and omits the history that has been compacted.
+        """
         copy = self._backend.copy
         copy.is_snapshot_wanted = True
         while copy.is_snapshot_wanted:  # the snapshot starts after the next entry

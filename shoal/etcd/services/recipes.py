@@ -130,7 +130,7 @@ class Recipes:
     # --- internals
 
     async def _stand_in_line(self, name: bytes, lease: int, value: bytes, caller: Caller) -> Any:
-        """Write the client's key under `name`, and return the key once no older key remains."""
+        """Write the client's key under `name/`; return its `KeyValue` once no older key remains."""
         if not lease:
             lease = (await self._backend.do("LeaseGrant", caller, TTL=TTL)).ID
         start, end = _below(name)

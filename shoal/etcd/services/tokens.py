@@ -32,7 +32,8 @@ class Tokens:
         users: A function that returns the current etcd users and roles.
         life: A token's lifetime in seconds, measured from its creation or its last renewal.
         clock: Returns the time in seconds, which must be about the same on all servers.
-        renews: Whether each use restarts a token's lifetime.
+        renews: Whether each use renews a token. A renewal applies only on the server that received
+            the token.
     """
 
     def __init__(

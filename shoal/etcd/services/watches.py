@@ -135,8 +135,9 @@ class _WatchCall:
         """Send pending watch events immediately, if possible.
 
         The events then share one socket write with the responses to the client's write requests.
-        The task that executes `run` sends the events later instead if the client reads slowly, if
-        the client uses the JSON gateway, or if permissions must be checked again.
+        Immediate sending is not possible if `run` is busy, the client reads slowly, the client uses
+        the JSON gateway, or permissions must be checked again. In those cases, `run` sends the
+        events later.
         """
         call = self._call
         if self._is_idle and isinstance(call, Call) and self._rights.is_current:
@@ -229,7 +230,7 @@ class _Rights:
 
     @property
     def is_current(self) -> bool:
-        """Whether no user or role has changed since the last call of `lost`."""
+        """Whether the users and roles are unchanged since the last call of `lost`."""
         return self._backend.users.revision == self._seen
 
     def lost(self, stream: WatchStream) -> list[int]:

@@ -2,9 +2,9 @@
 
 A token has etcd's claims `username`, `revision` and `exp`. Upstream etcd rejects a token after any
 change to users or roles. This server instead checks an additional claim, `credential`, which is
-derived from the password hash. A token therefore stays valid until it expires or its user's
-password changes. A token without `credential` is rejected after any change to users or roles, as in
-etcd.
+derived from the password hash. A token therefore stays valid until it expires, its user's password
+changes, or its user is deleted. A token without `credential` is rejected after any change to users
+or roles, as in etcd.
 
 Source: etcd server/auth/jwt.go.
 """

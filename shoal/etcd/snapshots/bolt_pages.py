@@ -1,12 +1,16 @@
 """The page layout of a bbolt file, shared by the writer and the reader.
 
-    page       id (8 bytes), flags (2), count (2), further pages that belong to it (4), elements
-    meta       magic (4), version (4), page size (4), flags (4), root of the buckets (8), its
-               sequence (8), page of the free list (8), number of pages (8), transaction (8), and a
-               checksum (FNV-1a) of all that
-    leaf       for each element flags (4), distance of the key from here (4), size of the key (4)
-               and of the value (4); then the keys and values
-    branch     for each child distance of its first key (4), size of that key (4), its page (8)
+The numbers in parentheses are field sizes in bytes.
+
+- Every page starts with a header: the page number (8), flags (2), the number of elements (2) and
+  the number of overflow pages (4).
+- A meta page contains a magic number (4), the version (4), the page size (4), flags (4), the root
+  bucket's page number (8) and sequence number (8), the freelist's page number (8), the number of
+  pages (8) and the transaction ID (8). An FNV-1a checksum (8) of these fields follows.
+- A leaf page contains one element per key: flags (4), the key's offset from the element (4), the
+  key's size (4) and the value's size (4). The keys and values follow the elements.
+- A branch page contains one element per child page: the offset of the child's first key from the
+  element (4), that key's size (4) and the child's page number (8). The keys follow the elements.
 
 All numbers are little-endian. A bucket is a leaf element whose value contains the bucket's root
 page number and a sequence number. A small bucket may store its root page inline, after the sequence

@@ -1,8 +1,8 @@
-"""`shoal etcd restore`: starts a new cluster from another cluster's snapshot.
+"""`shoal etcd restore`: initialises a new cluster's state from another cluster's snapshot.
 
-The command writes the snapshot's state to a staging file in the data directory. The new cluster's
-first leader replicates that state to all servers. A server with a staging file does not serve
-clients until the state has been replicated.
+The command writes the snapshot's state to a staging file in the data directory. Run the command for
+every server, because only a leader that has a staging file replicates the state to the other
+servers. A server with a staging file does not serve clients until the state has been replicated.
 """
 
 from __future__ import annotations
@@ -55,7 +55,8 @@ def prepare(snapshot: Path, directory: Path, *, bump_revision: int = 0) -> str:
 
     Return a summary for the user, which contains the number of keys and the revision.
 
-    New leases never get the ID of a lease that was granted after the snapshot was saved. As with
+    The restored cluster does not generate a lease ID that the old cluster generated after the
+    snapshot was saved, because clients may still hold such an ID. As with
     `etcdutl snapshot restore`, the revision numbers stay unchanged by default.
 
     Args:
@@ -126,7 +127,8 @@ async def restore(backend: Backend, directory: Path, report: Callable[[str], Non
 def _is_new(backend: Backend) -> bool:
     """Return whether the cluster still has its initial, empty state.
 
-    The applied index is checked too, because a restored snapshot without keys also has revision 1.
+    Revision 1 does not prove that the state is new, because a restored snapshot without keys can
+    also have revision 1. A restored state always has an applied index of at least `MARGIN`.
     """
     return backend.etcd.revision == 1 and backend.etcd.store.applied_index < MARGIN
 
