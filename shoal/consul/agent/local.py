@@ -32,8 +32,8 @@ class LocalService:
 
     Attributes:
         record: The record that the agent writes to the catalog.
-        token: The secret of the token that registers the service in the catalog; "" for the agent's
-            own token.
+        token: The secret of the token that registers the service in the catalog. If "", the agent's
+            own token is tried first, and then the default token.
         is_from_file: Whether a configuration file defines the service.
     """
 
@@ -49,8 +49,8 @@ class LocalCheck:
     Attributes:
         record: The record that the agent writes to the catalog.
         definition: How to run the check; empty for a maintenance check.
-        token: The secret of the token that registers the check in the catalog; "" for the agent's
-            own token.
+        token: The secret of the token that registers the check in the catalog. If "", the agent's
+            own token is tried first, and then the default token.
         is_from_file: Whether a configuration file defines the check.
     """
 

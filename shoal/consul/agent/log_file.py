@@ -1,8 +1,8 @@
 """The agent's log file, named and rotated as Consul does.
 
 `log_file = "/var/log/agent.log"` writes `/var/log/agent-TIME.log`, where TIME is the file's
-creation time in nanoseconds. If the setting names a directory, the file is `consul-TIME.log` in
-that directory.
+creation time in nanoseconds since the Unix epoch. If the setting names a directory, the file is
+`consul-TIME.log` in that directory.
 """
 
 from __future__ import annotations

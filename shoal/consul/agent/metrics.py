@@ -1,7 +1,7 @@
 """An agent's metrics, by the names that Consul's dashboards and alerts use.
 
 Names contain dots, as in Consul's JSON; the Prometheus format uses underscores instead.
-Durations are in milliseconds.
+Durations are in milliseconds, unless the metric's name gives another unit (`_ns`, `_seconds`).
 
 Source: Consul's documentation of its telemetry, and the metrics of Consul 1.7.3.
 """
@@ -260,7 +260,7 @@ def _memory() -> tuple[int, int]:
 
 
 def _process(agent: Agent) -> Iterator[Family]:
-    """Yield the standard process metrics of Prometheus clients."""
+    """Yield the standard `process_*` metrics that Prometheus client libraries export."""
     usage, (size, resident) = resource.getrusage(resource.RUSAGE_SELF), _memory()
     seconds = usage.ru_utime + usage.ru_stime
     began = time.time() - (time.monotonic() - agent.began)

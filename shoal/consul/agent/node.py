@@ -1,4 +1,4 @@
-"""The cluster member of a Consul agent, which on a server also holds a replica of the state."""
+"""A Consul agent's node: a gossip member and, on a server, a replica of the state."""
 
 from __future__ import annotations
 
@@ -47,8 +47,8 @@ class ConsulNode(KeyringMember, NodeCore):
     """An agent's member of the LAN gossip pool; on a server, also a Raft replica of the state.
 
     Attributes:
-        relay: The function with which a server handles the requests that other agents send for
-            relaying, such as requests for other datacenters. None on a client agent.
+        relay: The function that handles requests that other agents ask this server to forward,
+            such as requests for other datacenters. None on a client agent.
         broken: An event that is set when the node stops unexpectedly, after a disk failure or a
             name conflict.
     """
@@ -129,7 +129,7 @@ class ConsulNode(KeyringMember, NodeCore):
         """Return the commit index if the leader lease allows a local read, or else None.
 
         The server must be the leader, hold a valid lease, and have applied all committed entries. A
-        server that is alone in its cluster needs no lease.
+        leader that is the only voter needs no lease.
         """
         try:
             machine = self.machine

@@ -42,14 +42,15 @@ def with_port(address: str, port: int) -> str:
 def seed(address: str, host: str, port: int, default: int) -> str:
     """Return the address of an agent to join; the port defaults to this agent's gossip port.
 
-    If `address` is on this agent's host, the port defaults to `default` instead, because two agents
-    on one host cannot listen on the same port.
+    If the host in `address` equals `host`, the port defaults to `default` instead, because two
+    agents cannot listen on the same address and port. `default` also applies if this agent has no
+    fixed port.
 
     Args:
         address: The address of the agent to join, as configured.
         host: This agent's gossip address.
         port: This agent's gossip port; 0 or less if it has no fixed port.
-        default: The default gossip port.
+        default: Consul's standard gossip port for the pool, such as 8301 for the LAN pool.
 
     Raises:
         ValueError: `address` has no host, or an invalid port.
@@ -134,8 +135,8 @@ def keyring_file(settings: Settings, pool: str) -> Path | None:
 def consensus(settings: Settings) -> raft.Config:
     """Return the Raft configuration, with timeouts scaled by `raft_multiplier`.
 
-    The timeouts are shorter than Consul's. At the default multiplier of 5, Consul's timeouts would
-    stall writes for 10 s when a leader fails.
+    The election timeout is 0.25 s times the multiplier, but at least 1 s. Consul's timeouts grow
+    faster: at the default multiplier of 5, they would stall writes for 10 s when a leader fails.
 
     >>> [consensus(Settings(raft_multiplier=number)).election_timeout for number in (1, 5, 10)]
     [1.0, 1.25, 2.5]

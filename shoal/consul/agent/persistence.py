@@ -100,7 +100,8 @@ class PersistedState:
 
         Definitions in configuration files may replace these registrations afterwards.
 
-        A script check that was registered over HTTP is deleted if `allow_scripts` is false.
+        If `allow_scripts` is false, script checks that were registered over HTTP are deleted from
+        disk instead of being restored.
         """
         for content in _read(self._services, "Record", "Token"):
             service = LocalService(content["Record"], content["Token"])

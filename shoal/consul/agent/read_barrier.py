@@ -5,7 +5,8 @@
 | default | no message, while the leader's lease is valid | one request to the leader |
 | `consistent` | one heartbeat round | one request to the leader, and one heartbeat round |
 
-Without a valid lease, a read in the default mode is handled like a `consistent` read.
+The table shows the messages that a read costs. A read in the default mode is handled like a
+`consistent` read if the leader has no valid lease, or if the follower's replica lags behind.
 
 Source: Consul's documentation of its consistency modes; Raft dissertation 6.4 and 6.4.1.
 """
@@ -94,7 +95,8 @@ class LeaseReads:
         """Return whether the local replica has every write acknowledged before this call.
 
         A follower requests the leader's commit index, and compares it with the local applied index.
-        False means only that the leader's lease could not confirm that the replica is up to date.
+        False does not prove that the replica is stale: the leader may have no valid lease, or may
+        not have responded in time.
         """
         store = self._node.machine.store
         assert store is not None

@@ -1,4 +1,4 @@
-"""Applies reloadable settings, and registers the services and checks in configuration files."""
+"""Applies reloadable settings, and registers the services and checks from configuration files."""
 
 from __future__ import annotations
 
@@ -65,10 +65,10 @@ def changed_tokens(
 ) -> dict[str, str]:
     """Return the agent's ACL tokens whose secrets differ between `before` and `settings`.
 
-    The result maps token names to new secrets, and `present` contains the secrets in use. A token
-    that is unchanged in the configuration files is omitted, so that a reload does not overwrite a
-    secret that was set over HTTP. A token that was removed from the files is returned as "", unless
-    an HTTP request has replaced the token.
+    `present` maps token names to the secrets that the agent currently uses, and the result maps
+    token names to new secrets. A token that is unchanged in the configuration files is omitted, so
+    that a reload does not overwrite a secret that was set over HTTP. A token that was removed from
+    the files is returned as "", unless an HTTP request has replaced the token.
     """
     known, read = before.acl_tokens, settings.acl_tokens
     changed = {name: token for name, token in read.items() if known.get(name) != token}
@@ -79,7 +79,8 @@ def changed_tokens(
 def register_files(local: LocalState, settings: Settings) -> None:
     """Register the configured services and checks, and remove those no longer configured.
 
-    Services and checks that were registered over HTTP are kept.
+    Services and checks that were registered over HTTP are kept, unless a configuration file defines
+    the same ID. Removing a service also removes all of the service's checks.
 
     Raises:
         ConfigurationError: A definition is invalid; nothing has changed.

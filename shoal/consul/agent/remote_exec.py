@@ -97,7 +97,8 @@ class RemoteExec:
     async def _write(self, place: str, session: str, name: str, value: bytes) -> None:
         """Write `value` to the KV key `{place}{node}/{name}`, locked by the job's `session`.
 
-        The key is deleted when the session ends.
+        The lock makes the write fail if the session has ended. `consul exec` deletes the job's keys
+        before it exits.
         """
         key = f"{place}{self._node}/{name}"
         done = await self._link.write(self._token(), keys.put, key, value, 0, None, session, None)
@@ -105,7 +106,7 @@ class RemoteExec:
             raise ConsulError(500, f"{key} is locked by another session")
 
     async def _run(self, job: dict[str, Any], place: str, session: str) -> int:
-        """Run a job's command, and write its output to the KV store; return its exit code."""
+        """Run a job's command, write the output to the KV store, and return the exit code."""
         with tempfile.TemporaryDirectory() as folder:
             command = _command(job, Path(folder, "rexec"))
             try:

@@ -1,6 +1,6 @@
 """ACL replication: a secondary datacenter's leader copies the primary's ACL records.
 
-The records are tokens, policies and roles. Reading the tokens' secrets requires ACL write
+The records are global tokens, policies and roles. Reading the tokens' secrets requires ACL write
 permission, so the replication token needs that permission in the primary datacenter.
 """
 
@@ -40,7 +40,7 @@ _HERE: Final = Reading(consistency="stale")
 
 @define
 class Replication:
-    """Copies the primary datacenter's ACL records while this server is the local leader.
+    """Copies the primary datacenter's ACL records while this server is its datacenter's leader.
 
     Attributes:
         primary: The primary datacenter.

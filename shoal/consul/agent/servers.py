@@ -22,7 +22,7 @@ class Server:
 
     Attributes:
         id: The node ID.
-        name: The node name.
+        name: The node name, or the Raft ID if the server is not a known gossip member.
         address: The host and port on which the server accepts requests from other agents.
         raft_id: The server's ID in the Raft configuration.
         leads: Whether the server is the leader.

@@ -16,7 +16,7 @@ REQUEST_BYTES_MAX: Final = 32_000_000
 
 @frozen(kw_only=True)
 class Settings:
-    """The settings of one agent; see `keys` for their names in files and their flags.
+    """The settings of one agent; the module `keys` lists their configuration keys and flags.
 
     Attributes:
         node_name: The node's name, which must be unique in the datacenter.
@@ -28,7 +28,7 @@ class Settings:
         data_dir: The data directory; None only in `dev_mode`.
         bind_addr: The address to listen on for other agents.
         advertise_addr: The address to announce to other agents; "" for `bind_addr`.
-        serf_lan_addr: The LAN gossip address; "" for `bind_addr`.
+        serf_lan_addr: The LAN gossip address, which must be "" or equal to `bind_addr`.
         serf_wan_addr: The WAN gossip address; "" for `bind_addr`.
         serf_lan_allowed: The networks whose members may join LAN gossip; () for all.
         serf_wan_allowed: The networks whose servers may join WAN gossip.
@@ -36,10 +36,11 @@ class Settings:
         http_addr: The HTTP address; "" for `client_addr`.
         https_addr: The HTTPS address; "" for `client_addr`.
         dns_addr: The DNS address; "" for `client_addr`.
-        http_port: The HTTP port. For every port, -1 disables it and 0 selects a free port.
+        http_port: The HTTP port. For every port setting, 0 selects a free port. The value -1
+            disables the HTTP, HTTPS, DNS or WAN gossip port.
         https_port: The HTTPS port.
         dns_port: The DNS port.
-        server_port: The port on which a server accepts other agents.
+        server_port: The port on which a server accepts connections from other agents.
         serf_lan_port: The LAN gossip port.
         serf_wan_port: The WAN gossip port.
         join: Addresses of agents to join at the start.
@@ -64,16 +65,19 @@ class Settings:
         raft_multiplier: The factor that scales Raft's timeouts; see `options.consensus`.
         rpc_hold_timeout: Seconds that a request waits for a leader.
         leave_drain_time: Has no effect; the agent only reports the value.
-        http_max_conns_per_client: The maximum connections from one address; 0 for no limit.
-        kv_max_value_size: The maximum size of a value in bytes; at most `REQUEST_BYTES_MAX`.
-        txn_max_req_len: The maximum bytes of a transaction request; see `request_size_max`.
-        enable_script_checks: Whether script checks may be registered over HTTP.
+        http_max_conns_per_client: The maximum number of HTTP connections from one client address; 0
+            for no limit.
+        kv_max_value_size: The maximum size of a KV value in bytes; at most `REQUEST_BYTES_MAX`.
+        txn_max_req_len: The maximum size of a transaction request in bytes, unless
+            `kv_max_value_size` is larger; see `request_size_max`.
+        enable_script_checks: Whether script checks may be registered, both over HTTP and in
+            configuration files.
         enable_local_script_checks: Whether configuration files may define script checks.
         disable_remote_exec: Whether to ignore jobs of `consul exec`.
         discard_check_output: Whether check output is discarded.
         check_output_max_size: The maximum size of a check's stored output, in bytes.
-        check_update_interval: Seconds after which a check's new output is written to the catalog
-            if its status is the same.
+        check_update_interval: The average delay in seconds before a check's new output is written
+            to the catalog, if the check's status is unchanged.
         session_ttl_min: The minimum TTL of a session, in seconds.
         domain: The DNS domain of Consul's names.
         alt_domain: An alternative DNS domain.
@@ -85,12 +89,13 @@ class Settings:
         acl_key_list_policy: Whether listing keys needs the `list` permission.
         acl_token_persistence: Whether agent tokens that are set over HTTP survive a restart.
         acl_tokens: Agent tokens: "master", "agent", "default", "replication", "agent_master".
-        http_block_endpoints: Path prefixes that are blocked.
-        http_max_header_bytes: The maximum bytes of the request line or of one header.
-        allow_write_http_from: The networks whose clients may write; () for all.
+        http_block_endpoints: The path prefixes for which HTTP requests are rejected.
+        http_max_header_bytes: The maximum size in bytes of the request line or of one header.
+        allow_write_http_from: The networks whose clients may use HTTP methods other than GET and
+            HEAD; () for all.
         http_response_headers: Additional headers for all responses.
-        acl_down_policy: A client's policy while no server responds: "allow", "deny", or
-            "extend-cache" to keep using cached permissions.
+        acl_down_policy: A client agent's ACL policy while no server responds: "allow", "deny", or
+            "extend-cache" or "async-cache" to keep using cached permissions.
         translate_wan_addrs: Whether responses about other datacenters use WAN addresses.
         ui: Whether to serve the web UI.
         ca_file: The CA certificate file for verifying the certificates of peers and clients.
@@ -101,13 +106,14 @@ class Settings:
         verify_incoming_https: Whether clients of HTTPS need a certificate.
         verify_incoming_rpc: Whether clients of the server port need a certificate.
         verify_outgoing: Whether this agent requires TLS and a valid certificate from servers.
-        verify_server_hostname: Whether a server's certificate must have a server's name.
+        verify_server_hostname: Whether a server's certificate must be valid for the name
+            `server.DATACENTER.DOMAIN`.
         tls_min_version: The lowest version of TLS: "tls10", "tls11", "tls12" or "tls13".
         tls_cipher_suites: The allowed cipher suites of TLS 1.2 and below; () for the default.
-        services: The services of configuration files, to register at the start.
-        checks: The checks of configuration files.
+        services: The services that configuration files define.
+        checks: The checks that configuration files define.
         prometheus_retention_time: If 0, metrics are not served in the Prometheus format.
-        watches: The watches of configuration files, with the commands to run.
+        watches: The watches that configuration files define, each with a command or HTTP handler.
         without_effect: The names of the configured settings that have no effect in Shoal.
     """
 
@@ -207,7 +213,7 @@ class Settings:
 
     @property
     def request_size_max(self) -> int:
-        """The larger of `kv_max_value_size` and `txn_max_req_len`, which limits a transaction.
+        """A transaction's size limit: the larger of `kv_max_value_size` and `txn_max_req_len`.
 
         Source: Consul's documentation of `limits.kv_max_value_size`.
         """

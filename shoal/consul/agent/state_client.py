@@ -1,7 +1,8 @@
 """An agent's client for the replicated state: reads, writes and blocking queries.
 
-A server reads its own replica once the replica is known to be up to date (see `read_barrier`). A
-client agent queries a server. Every write goes to the leader's log and is applied once.
+A server reads its own replica. Unless the read is `stale`, the server first waits until the replica
+is known to be up to date (see `read_barrier`). A client agent queries a server. Writes go through
+the leader's Raft log, and each write is applied at most once.
 """
 
 from __future__ import annotations
@@ -73,8 +74,8 @@ class StateClient:
     Args:
         node: Provides access to the datacenter's servers, and to the local replica if there is one.
         telemetry: Records the number and duration of requests.
-        hold_timeout: The maximum time in seconds that a request waits until the replicated state
-            enforces this server's configured ACL settings.
+        hold_timeout: The maximum time in seconds that a request waits for the ACL settings in the
+            replicated state to become as strict as this server's configured ACL settings.
         lease: Uses the leader's lease to serve reads in the default consistency mode. If `lease` is
             None, those reads are treated as `consistent` reads.
     """

@@ -143,7 +143,8 @@ class Sync:
     async def catch_up(self) -> None:
         """Wait up to `_MOMENT` seconds until all local changes are written to the catalog.
 
-        A client that registers a service can then read the service in its next request.
+        If the writes finish in time, an HTTP client that has just registered a service finds the
+        service in the catalog with its next request.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(_MOMENT):
@@ -209,7 +210,8 @@ class Sync:
         If an error interrupts the writes, the next call of `compare` finds the unwritten changes.
 
         Raises:
-            ConsulError: The catalog rejects a change, or there is no leader.
+            ConsulError: There is no leader, or the node's registration or a deregistration fails
+                for a reason other than a missing permission. Other rejected writes are only logged.
         """
         if self._registered.get(_NODE) != self._node:
             node = self._node  # the node, like a check, may change during the write
@@ -272,7 +274,8 @@ class Sync:
     async def _deregister_old(self, services: Iterable[str], checks: Iterable[str]) -> None:
         """Deregister the given services and checks if they no longer exist locally.
 
-        Deregistering a service also removes the service's checks from the catalog.
+        Deregistering a service also removes the service's checks from the catalog. A check that has
+        moved to another service is deregistered too, and `update` then registers the check again.
         """
         held: dict[str, list[str]] = {}
         for id_ in checks:
@@ -332,8 +335,8 @@ class Sync:
         A registration of a service or a check does not change the node's record.
 
         If `token` is empty, the agent's own token is tried first, and then the default token. The
-        default token authorised the original HTTP request, and the agent's own token may have no
-        permissions for services.
+        agent's own token may lack permissions for services, whereas the default token is the one
+        that authorised an HTTP registration without a token.
         """
         request = {"Node": self._node["Node"], "SkipNodeUpdate": True} | what
         tokens = (token,) if token else (self._token(), self._default())

@@ -1,7 +1,9 @@
 """HTTP checks: status 2xx is passing, 429 is a warning, and any other status is critical.
 
-This module uses `h11` directly on asyncio streams, because an agent may have thousands of checks
-and each connection is used only once.
+Redirects are followed, and the status of the final response decides the result.
+
+This module uses `h11` directly on asyncio streams instead of a full HTTP client. An agent may have
+thousands of checks, so each request must be cheap, and each connection is used only once.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ class Checks:
             another node.
         news: An async function that waits for a change in `local`, for at most the given number of
             seconds.
-        rng: Chooses the random delay, of up to one interval, before each check's first run.
+        rng: Chooses the random delay, of up to one interval, before a periodic check's first run.
 
     Attributes:
         output_max: The maximum size of each check's stored output, in bytes.
@@ -153,7 +153,7 @@ class Checks:
             self._set(check.id, Result(CRITICAL, f"unsupported check type: {kind}"))
 
     async def _repeat(self, check: LocalCheck, way: _Way) -> None:
-        """Run a periodic check by calling `way` once per `Interval`, until cancelled."""
+        """Run a periodic check until cancelled: call `way`, pause for `Interval`, and repeat."""
         size = output_max(check.definition, self.output_max)
         definition = check.definition | {"OutputMaxSize": size}
         interval = max(INTERVAL_MIN, seconds(definition, "Interval", 0.0))

@@ -1,1 +1,1 @@
-"""`shoal consul ...`: one module for each command."""
+"""The `shoal consul` commands: one module per command, except for the small ones in `simple`."""

@@ -131,7 +131,9 @@ def allow_many_files() -> None:
 def log_to_output(level: str) -> logging.handlers.MemoryHandler:
     """Send the log to standard output in Consul's format, and return the buffering handler.
 
-    Log lines are buffered until the caller sets the handler's `capacity` to 0.
+    Log lines are buffered, so that the banner is printed first. The caller ends the buffering by
+    setting the handler's `capacity` to 0. A critical record or a full buffer flushes the lines
+    earlier.
     """
     handler = logging.StreamHandler(sys.stdout)
     handler.setFormatter(Formatter())

@@ -1,8 +1,9 @@
 """`shoal consul exec`: runs a command on many nodes.
 
 The job, which is the command or script to run, is written to a KV key that a session has locked. A
-user event then notifies all agents. Each agent that allows remote execution runs the job, and
-writes the output to KV keys under `PREFIX/SESSION_ID/NODE/`.
+user event then notifies all agents. Each agent that allows remote execution and matches the
+`-node`, `-service` and `-tag` filters runs the job. The agent writes the output to KV keys under
+`PREFIX/SESSION_ID/NODE/`.
 """
 
 from __future__ import annotations

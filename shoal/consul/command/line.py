@@ -66,7 +66,7 @@ class Command(NamedTuple):
     failed: str = "Error!"
 
 
-#: The options for the connection to an agent, the same for all commands.
+#: The connection options, which all commands that contact an agent accept.
 HTTP_OPTIONS: Final = (
     Option("ca-file", "The CA file for verifying the agent's certificate (CONSUL_CACERT).", "file"),
     Option("ca-path", "A directory of CA certificates (CONSUL_CAPATH).", "folder"),

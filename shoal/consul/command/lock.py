@@ -33,7 +33,7 @@ _TTL: Final = 15.0
 _WAIT: Final = 15
 #: `_PATIENCE` is the timeout for checking that the lock is still held, and `_RETRY` is the pause
 #: after a failed check, both in seconds. With the default number of retries, the checks and pauses
-#: together take no longer than the session's TTL.
+#: together take about as long as the session's TTL.
 _PATIENCE: Final = 3.0
 _RETRY: Final = 1.0
 _RETRIES: Final = 3
@@ -63,7 +63,7 @@ class Lock:
         self._limit = limit
 
     def acquire(self, until: float) -> None:
-        """Acquire the lock or a semaphore slot, waiting until the `time.monotonic()` time `until`.
+        """Acquire the lock or a semaphore slot before `until`, a `time.monotonic()` deadline.
 
         Raises:
             Lost: The lock or slot was not acquired before `until`.

@@ -65,7 +65,7 @@ COMMAND: Final = Command(
     about="Lists the cluster members that the agent knows of.",
     options=(
         Option("detailed", "Show all tags."),
-        Option("segment", "List only the members of this network segment.", "name"),
+        Option("segment", "Network segments are not supported; only _all is accepted.", "name"),
         Option(
             "status", "List only members whose status matches this regular expression.", "regexp"
         ),

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-#: When a signal terminates this process, the exit code is this value plus the signal number.
+#: After SIGHUP, the exit code is this value plus the signal number, as shells report it.
 _SIGNALLED: Final = 128
 #: The signals with which a supervisor or a user stops a command.
 _STOPPING: Final = frozenset({signal.SIGINT, signal.SIGTERM})
@@ -19,8 +19,9 @@ def ended_by_signals(code: int) -> Iterator[None]:
     """Raise `SystemExit` on SIGINT, SIGTERM or SIGHUP, so that the `with` block can clean up.
 
     Args:
-        code: The exit code after SIGINT or SIGTERM. systemd treats any code other than 0 as a
-            failure.
+        code: The exit code after SIGINT or SIGTERM. A command that may run as a service should pass
+            0, because systemd treats any other code as a failure. After SIGHUP, the exit code is
+            129.
     """
     if threading.current_thread() is not threading.main_thread():
         yield  # only the main thread can handle signals

@@ -1,4 +1,4 @@
-"""The `shoal consul` commands that need no module; most send one request and print the response."""
+"""The `shoal consul` commands that are too small for a module each; most send a single request."""
 
 from __future__ import annotations
 

@@ -60,7 +60,10 @@ def _take_over(line: Line, state: bytes) -> int:
 
 
 def inspect(line: Line) -> int:
-    """Print a snapshot's metadata, and the number of records of each type."""
+    """Print a snapshot's metadata, and the number of records of each type.
+
+    For a HashiCorp Consul snapshot, only the numbers of records are printed.
+    """
     file = _file(line)
     data = _read(file)
     try:

@@ -1,6 +1,7 @@
 """Imports a HashiCorp Consul snapshot into a cluster through the HTTP API.
 
-Existing records with the same name or ID are replaced; nothing is deleted.
+Existing records with the same name or ID are replaced, except for the nodes of agents that have
+already joined the cluster. Nothing is deleted.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ def _rights(client: Client, records: Mapping[str, list[Record]]) -> Iterator[str
     """Import ACL policies, roles and tokens; yield a summary line for each record type.
 
     Imported tokens and roles refer to their policies and roles by name, because imported policies
-    and roles get new IDs.
+    and roles get new IDs. Legacy tokens, expiring tokens and tokens from logins are skipped.
     """
     policies = [record for record in records["policies"] if record["ID"] != _MANAGEMENT]
     names = {record["ID"]: record["Name"] for record in records["policies"] + records["roles"]}
@@ -117,8 +118,9 @@ def _nodes(client: Client, records: Sequence[Record]) -> int:
     """Register a snapshot's nodes, services and checks in the catalog; return the node count.
 
     Node IDs are omitted, so that the Shoal agent that later starts on each node can register under
-    the same node name. Checks keep the status that they have in the snapshot. A node whose agent
-    has already joined is left unchanged. HashiCorp Consul's servers are skipped.
+    the same node name. Checks keep the status that they have in the snapshot, but `serfHealth`
+    checks are not imported. A node whose agent has already joined is left unchanged. HashiCorp
+    Consul's servers are skipped.
     """
     here = {member["Name"] for member in client.get("/v1/agent/members")}
     gone = {part["Node"] for part in records if (part["Service"] or {}).get("ID") == "consul"}

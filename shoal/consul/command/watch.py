@@ -32,12 +32,14 @@ _KINDS: Final = {
 
 
 def watch(line: Line, handle: Handler | None = None) -> int:
-    """Run a command after each change; without a command, print the current result once.
+    """Run a command with the current result, and again after each change.
+
+    If there is neither a command nor `handle`, print the current result once instead.
 
     Args:
         line: The command line.
-        handle: If given, called after each change instead of the command, with the result as JSON
-            and the result's index.
+        handle: If given, a function to call instead of the command. Its arguments are the result as
+            JSON and the result's index.
     """
     kind = line.get("type")
     if not kind:

@@ -63,7 +63,11 @@ class Question:
 
 
 def read_question(data: bytes) -> Question | None:
-    """Return the question in a message; None if the question is missing or malformed."""
+    """Return the question in a DNS message, or None if the message is not an acceptable query.
+
+    An acceptable query is well-formed, has the opcode QUERY and exactly one question, and is at
+    most `_QUESTION_MAX` bytes long.
+    """
     if len(data) > _QUESTION_MAX:
         return None
     try:
@@ -149,7 +153,7 @@ def _fitting(question: Question, answer: Answer, size: int, *, compress: bool) -
 
 
 def _first(answer: Answer, count: int) -> Answer:
-    """Return `answer` with only its first `count` records and their additional records."""
+    """Keep only `answer`'s first `count` records, and the additional records for their targets."""
     records = answer.records[:count]
     wanted = {record.data[-1] for record in records if record.type in {"SRV", "CNAME"}}
     additional = [record for record in answer.additional if record.name in wanted]

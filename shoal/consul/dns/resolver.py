@@ -85,7 +85,7 @@ class Resolver:
         return found or Answer(code="NXDOMAIN", authority=[self._soa()])
 
     async def _ours(self, name: str, kind: str, target: Target) -> Answer | None:
-        """Return the answer for a name in the Consul domain; None if the name is unknown."""
+        """Return the answer for a name in the Consul domain; None stands for NXDOMAIN."""
         if kind == "AXFR":
             return Answer(code="NOTIMP")
         if kind in {"SOA", "NS"}:
@@ -99,7 +99,10 @@ class Resolver:
     # --- by kind
 
     async def _find(self, name: str, kind: str, target: Target, hops: int) -> Answer | None:
-        """Return the answer for a node, service, prepared query or address; None if unknown."""
+        """Return the answer for a node, service, prepared query or address.
+
+        Return None if the name is unknown, or if the service or query has no healthy instances.
+        """
         match target.kind:
             case Kind.NODE:
                 return await self._node(name, kind, target, hops)
@@ -176,7 +179,10 @@ class Resolver:
     async def _look_up(
         self, names: Iterable[str], kind: str, hops: int
     ) -> Mapping[str, list[Record]]:
-        """Resolve host names to address records of the type `kind`, keyed by host name."""
+        """Resolve host names to address and CNAME records, keyed by host name.
+
+        `kind` is the query type. A type other than "A" or "AAAA" is treated as "ANY".
+        """
         wanted = kind if kind in _LEADING else "ANY"
         rooted_names = dict.fromkeys(rooted(name) for name in names if name)
         return {name: await self._follow(name, wanted, hops - 1) for name in rooted_names}

@@ -214,7 +214,7 @@ async def delete_policy(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/acl/roles")
 @with_acl
 async def list_roles(agent: Agent, request: Request) -> Response:
-    """List all roles."""
+    """List all roles or, with `?policy=`, the roles that have that policy."""
     reply = await agent.read(request, policies.roles, request.get("policy"))
     return json_of(reply.value, headers=reply.headers)
 
@@ -274,7 +274,7 @@ async def delete_role(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/acl/tokens")
 @with_acl
 async def list_tokens(agent: Agent, request: Request) -> Response:
-    """List all tokens."""
+    """List the tokens, optionally filtered by `?policy=`, `?role=` and `?authmethod=`."""
     wanted = request.get("policy"), request.get("role")
     reply = await agent.read(request, tokens.tokens, *wanted)
     method = request.get("authmethod")
@@ -354,7 +354,8 @@ async def update_token(agent: Agent, request: Request) -> Response:
 async def delete_token(agent: Agent, request: Request) -> Response:
     """Delete a token.
 
-    A request may not delete its own token, because that token may be the last management token.
+    A request cannot delete the token that authenticates the request, because that token might be
+    the last management token.
     """
     accessor, access = _named(request, "token"), await agent.access(request)
     reply = await agent.read(request, tokens.own, agent.token(request))

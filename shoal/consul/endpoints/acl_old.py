@@ -73,7 +73,10 @@ async def clone(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/acl/info/")
 @with_acl
 async def info(agent: Agent, request: Request) -> Response:
-    """Return a list with the legacy ACL token named in the path; an empty list if unknown."""
+    """Return a list that contains the token whose secret is in the path, in the legacy format.
+
+    The list is empty if the token is unknown, or if the legacy format cannot represent the token.
+    """
     reply = await agent.read(request, old_tokens.token, request.named("Missing ACL"))
     return json_of([] if reply.value is None else [reply.value], headers=reply.headers)
 

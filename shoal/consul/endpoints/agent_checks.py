@@ -144,8 +144,8 @@ def cut_output(check: LocalCheck, output: str, most: int) -> str:
 async def need_replaced(agent: Agent, request: Request, ids: Iterable[str]) -> None:
     """Reject the request if its token may not overwrite the existing health checks in `ids`.
 
-    Deviation from Consul: Consul lets a client that registers a service replace the checks of other
-    services.
+    Shoal is stricter than Consul here. In Consul, a client that registers a service can replace the
+    checks of other services by reusing their IDs.
     """
     for id_ in ids:
         if (check := agent.local.checks.get(id_)) is not None:

@@ -57,8 +57,8 @@ async def need_service(agent: Agent, request: Request, name: str) -> None:
 async def may_change(agent: Agent, request: Request, id_: str) -> bool:
     """Return whether the service `id_` is registered at this agent.
 
-    Reject the request if its token may not write the service. If ACLs are enabled, an unknown
-    service is also rejected.
+    Reject the request if its token may not write the service. If ACLs are enabled, a request
+    for an unknown service is also rejected.
     """
     known = agent.local.services.get(id_)
     if known is not None:

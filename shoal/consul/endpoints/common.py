@@ -30,8 +30,9 @@ async def change(
 ) -> T:
     """Run the ACL write `function`, in the primary datacenter if the write requires that.
 
-    The write is first tried in the local datacenter. If the request names a datacenter, the write
-    is tried only in the named datacenter.
+    The write is first tried in the local datacenter. If only the primary datacenter may change the
+    record, the write is then sent to the primary datacenter. If the request names a datacenter, the
+    write is tried only in the named datacenter.
 
     Raises:
         ConsulError: `function` rejected the request.

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 @route("PUT", "/v1/event/fire/")
 async def fire(agent: Agent, request: Request) -> Response:
-    """Send a user event to all agents of the requested datacenter."""
+    """Fire a user event in the requested datacenter; agents that match its filters deliver it."""
     event: dict[str, Any] = {
         "ID": str(uuid4()),
         "Name": request.named("Missing name"),
@@ -56,7 +56,7 @@ async def fire(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/event/list")
 async def every(agent: Agent, request: Request) -> Response:
-    """List the events that this agent has received; with `index`, wait for a new event."""
+    """List the events that this agent has received; with `?index=`, wait for a new event."""
     reading = request.reading()
     until = asyncio.get_running_loop().time() + reading.wait
     has_waited = False

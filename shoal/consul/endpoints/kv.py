@@ -57,7 +57,7 @@ async def _list(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/kv/")
 async def put(agent: Agent, request: Request) -> Response:
-    """Write a key; `cas`, `acquire` and `release` make the write conditional."""
+    """Write a key; `?cas=`, `?acquire=` or `?release=` makes the write conditional."""
     request.reading()  # Consul rejects invalid read parameters for writes too
     key = request.named("Missing key name")
     _check_conflict(request, "cas", "acquire", "release")
