@@ -190,6 +190,8 @@ def faults(seconds: float, servers: int = 3) -> SearchStrategy[Fault]:
     def build(kind: str) -> SearchStrategy[Fault]:
         least, greatest = KINDS[kind].seconds
         lasts = _times(least, greatest)
+        if kind == "clock":  # its seconds are an offset, not a duration
+            return st.builds(Fault, _times(CALM[0], end), st.just(kind), _hosts(servers), lasts)
         return st.builds(
             lambda at, host, lasts: Fault(at, kind, host, round(min(lasts, end - at), 3)),
             _times(CALM[0], end - least),
@@ -245,7 +247,7 @@ def _bearable(drawn: list[Fault]) -> tuple[Fault, ...]:
         return all(
             fault is disk
             or fault.at > disk.at + disk.seconds + ALONE
-            or fault.at + fault.seconds + ALONE < disk.at
+            or fault.at + (0.0 if fault.kind == "clock" else fault.seconds) + ALONE < disk.at
             for fault in drawn
         )
 

@@ -12,7 +12,16 @@ from hypothesis import strategies as st
 import shoal
 import shoal.sync
 from shoal.testing import Cluster
-from shoal.testing.strategies import Call, Scenario, calls, play, scenarios
+from shoal.testing.strategies import (
+    Call,
+    Fault,
+    Scenario,
+    _bearable,
+    calls,
+    faults,
+    play,
+    scenarios,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -93,3 +102,17 @@ def test_the_repr_of_a_call_names_its_function() -> None:
 def test_a_scenario_has_time_for_faults() -> None:
     with pytest.raises(ValueError, match=r"at least 0\.75"):
         scenarios(virtual_minutes=0.5)
+
+
+@given(faults(60.0))
+@settings(max_examples=300, derandomize=True)
+def test_no_fault_starts_in_the_last_thirty_seconds(fault: Fault) -> None:
+    assert fault.at <= 30.0
+
+
+def test_a_clock_offset_is_not_a_duration() -> None:
+    disk = Fault(25.0, "disk", "n1", 1.0)
+    early, near = Fault(10.0, "clock", "n2", 30.0), Fault(24.0, "clock", "n2", -30.0)
+
+    assert _bearable([early, disk]) == (early, disk)
+    assert _bearable([near, disk]) == (near,)
