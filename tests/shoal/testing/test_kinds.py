@@ -261,3 +261,24 @@ def test_tasks_that_are_ready_together_run_in_another_order_with_each_seed() -> 
 
     orders = {tuple(play(test, seed, ("n1",)).printed) for seed in range(5)}
     assert len(orders) > 3
+
+
+@pytest.mark.slow
+def test_a_pause_defers_the_end_of_a_disk_write() -> None:
+    commits = []
+
+    async def write_alone(name: str, address: str) -> None:
+        async with shoal.Node(name, directory=name, bind=address, expect=1) as node:
+            while True:  # a disk write is in flight whenever time passes
+                await node.put("key", b"")
+
+    async def test(cluster: Cluster) -> None:
+        running = asyncio.create_task(cluster.run(write_alone, virtual_minutes=0.1))
+        for at in (3.0001, 4.9, 5.5):
+            await asyncio.sleep(at - cluster.now)
+            commits.append(cluster._world.network.machines["n1"].store.raft.commit_index)
+        await running
+
+    play(test, 1, ["n1"], planned=[Fault(3.0, "pause", "n1", 2.0)])
+
+    assert 1 < commits[0] == commits[1] < commits[2]
