@@ -29,6 +29,8 @@ def test_a_follower_reads_promptly_after_a_renewal():
     async def main(name, address, *others):
         async with node_of(name, address, others) as node, node.lock(name, ttl=2.0):
             await asyncio.sleep(5)
+            if (await node.status()).leader == name:  # the leader's reads would cause heartbeats
+                await asyncio.Future()
             while True:
                 began = time.monotonic()
                 await node.get("key")
