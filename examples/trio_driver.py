@@ -1,4 +1,4 @@
-"""A custom driver that runs a member, or any other Shoal state machine, on trio.
+"""A custom driver that runs a `Memberlist`, or a state machine with the same effects, on Trio.
 
     python examples/trio_driver.py ann 127.0.0.1:7946
     python examples/trio_driver.py bob 127.0.0.1:7947 127.0.0.1:7946
