@@ -188,7 +188,7 @@ def test_a_log_is_read_segment_by_segment() -> None:
         Recovery().feed(b"x")
 
 
-def test_whole_seconds_are_times_too() -> None:
+def test_times_may_be_integers() -> None:
     server = fresh(now=5)
     server.bootstrap(voters("n1"), 6)
     persist_all(server, 6)

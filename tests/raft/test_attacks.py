@@ -115,7 +115,7 @@ def test_a_term_above_the_encodable_maximum_is_rejected() -> None:
     assert server.term == 1
 
 
-def test_the_last_term_of_all_is_not_campaigned_out_of() -> None:
+def test_a_server_does_not_campaign_in_the_maximum_term() -> None:
     server = machine()
     server.receive(Heartbeat("a", "b", TERM_MAX), 0.0)
 
@@ -126,7 +126,7 @@ def test_the_last_term_of_all_is_not_campaigned_out_of() -> None:
     assert server.next_timeout() is None
 
 
-def test_there_is_no_recovery_out_of_the_last_term() -> None:
+def test_recovery_is_rejected_in_the_maximum_term() -> None:
     server = machine()
     server.receive(Heartbeat("a", "b", TERM_MAX - 1), 0.0)
     before = server.status()
@@ -262,7 +262,7 @@ def test_an_invalid_time_is_rejected(method: str, arguments: list[Any]) -> None:
     assert drain(server) == []
 
 
-def test_leases_are_not_ended_by_a_campaign_at_no_time() -> None:
+def test_a_campaign_with_an_invalid_time_does_not_end_a_lease() -> None:
     server = machine(config=Config(lease_reads=True))
     server.receive(Heartbeat("a", "b", 1), 5.0)
 

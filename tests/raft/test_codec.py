@@ -85,7 +85,7 @@ def elements_of(message: Message) -> list[Any]:
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
-def test_a_message_survives(message: Message) -> None:
+def test_a_message_round_trips(message: Message) -> None:
     assert decode(encode(message)) == message
 
 
@@ -93,7 +93,7 @@ def test_every_kind_of_message_has_a_sample_here() -> None:
     assert {type(message) for message in MESSAGES} == set(KINDS) == set(get_args(Message))
 
 
-def test_entries_survive() -> None:
+def test_entries_round_trip() -> None:
     for entries in (SAMPLE, BATCH, NO_ENTRIES):
         assert decode_entries(encode_entries(entries)) == entries
 
@@ -333,14 +333,14 @@ def test_any_damaged_message_is_decoded_or_refused(data: st.DataObject) -> None:
 
 
 @pytest.mark.parametrize("priority", [2**31, -(2**31), 0])
-def test_every_priority_of_a_configuration_travels(priority: int) -> None:
+def test_every_configurable_priority_round_trips(priority: int) -> None:
     message = RequestPreVote(*HEAD, 5, 4, priority=priority)
 
     assert decode(encode(message)) == message
 
 
 @pytest.mark.parametrize("count", [0, 2**63 - 1])
-def test_every_term_and_index_travels(count: int) -> None:
+def test_every_term_and_index_round_trips(count: int) -> None:
     message = HeartbeatResponse("n2", "n1", count, count)
 
     assert decode(encode(message)) == message

@@ -99,7 +99,7 @@ def test_any_decoded_entries_round_trip(data: bytes) -> None:
 
 
 @given(st.lists(hostile(ENCODED) | crafted(), max_size=12), st.booleans())
-def test_a_machine_takes_all_that_the_codec_lets_through(stream: list[bytes], leads: bool) -> None:
+def test_the_state_machine_accepts_every_decoded_message(stream: list[bytes], leads: bool) -> None:
     server = machine("n2", "n1", "n2", "n3", terms=[3, 4], term=4, commit=3)
     if leads:
         server.campaign(0.0)
@@ -217,7 +217,7 @@ def test_no_message_takes_more_than_twenty_times_its_size(name: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", BOMBS)
-def test_twice_as_much_costs_no_more_than_twice_as_many_calls(name: str) -> None:
+def test_doubling_the_input_at_most_doubles_the_calls(name: str) -> None:
     one, two = (calls_of(explode(name, size)) for size in (1000, 2000))
 
     assert two < 2.1 * one

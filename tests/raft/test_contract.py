@@ -307,7 +307,7 @@ def test_a_server_without_pre_vote_obeys_the_contract(log: list[Call]) -> None:
 
 @at_most(25)
 @given(logs(network, disk, commands, size_max=20, step_max=1.0))
-def test_a_server_alone_obeys_the_contract(log: list[Call]) -> None:
+def test_a_single_server_obeys_the_contract(log: list[Call]) -> None:
     battery(("a",)).check(log)
 
 
@@ -379,7 +379,7 @@ REFUSED = (
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_time_does_not_pass_by_a_refused_command(state: str) -> None:
+def test_a_rejected_command_does_not_advance_time(state: str) -> None:
     refusals = set()
     for wrong in REFUSED:
         servers = [make(random.Random(1), 0.0, names=THREE) for _ in range(2)]

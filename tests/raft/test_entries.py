@@ -22,7 +22,7 @@ def test_a_batch_built_from_single_entries_yields_them_again() -> None:
     assert made.runs == ((1, 1), (3, 2))
 
 
-def test_none_at_all_have_no_last() -> None:
+def test_an_empty_batch_has_no_last_entry() -> None:
     assert Entries.of([]) == NO_ENTRIES
     assert (NO_ENTRIES.last_index, NO_ENTRIES.last_term, NO_ENTRIES.size) == (0, 0, 0)
     assert list(NO_ENTRIES.commands()) == []

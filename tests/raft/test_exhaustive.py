@@ -54,7 +54,7 @@ def test_a_planted_bug_breaks_the_rule_that_it_is_about(name: str, bug: str, rul
     assert len(found.path) < 20
 
 
-def test_a_search_ends_when_it_has_seen_enough() -> None:
+def test_a_search_stops_at_its_limit() -> None:
     found = Search(SCOPES["pair"]).run(states_max=100)
 
     assert not found.complete

@@ -53,12 +53,12 @@ def entries(draw: st.DrawFn) -> Entries:
 
 
 @given(st.lists(st.integers(0, 2**64 - 1)))
-def test_numbers_survive_their_column(numbers: list[int]) -> None:
+def test_a_column_of_numbers_round_trips(numbers: list[int]) -> None:
     assert unpack_numbers(pack_numbers(numbers)) == tuple(numbers)
 
 
 @given(st.lists(st.binary(max_size=40)))
-def test_byte_strings_survive_their_column(strings: list[bytes]) -> None:
+def test_a_column_of_byte_strings_round_trips(strings: list[bytes]) -> None:
     assert unpack_strings(*pack_strings(strings)) == tuple(strings)
 
 
@@ -89,7 +89,7 @@ def test_lengths_that_do_not_add_up_are_refused(sizes: tuple[int, ...]) -> None:
 
 
 @given(entries())
-def test_entries_survive_their_columns(some: Entries) -> None:
+def test_entries_round_trip_through_columns(some: Entries) -> None:
     unpacked = unpack_entries(pack_entries(some))
 
     assert unpacked == some
@@ -98,18 +98,18 @@ def test_entries_survive_their_columns(some: Entries) -> None:
     assert len(pack_entries(some)) == ENTRIES_COLUMNS
 
 
-def test_a_batch_of_commands_survives() -> None:
+def test_a_batch_of_commands_round_trips() -> None:
     batch = Entries(1000, ((1000, 7), (1100, 8)), tuple(b"%d" % n for n in range(256)))
 
     assert unpack_entries(pack_entries(batch)) == batch
     assert unpack_entries(pack_entries(batch)).size == batch.size
 
 
-def test_no_entries_are_the_same_value_again() -> None:
+def test_an_empty_batch_round_trips() -> None:
     assert unpack_entries(pack_entries(NO_ENTRIES)) is NO_ENTRIES
 
 
-def test_where_no_entries_would_begin_is_kept() -> None:
+def test_an_empty_batch_keeps_its_first_index() -> None:
     assert unpack_entries(pack_entries(Entries(9, (), ()))).first_index == 9
 
 
@@ -168,7 +168,7 @@ def test_invalid_packed_entries_are_rejected(column: int, value: object, reason:
         (1, b"", b"", b"", b"", pack_numbers([1]), b"", b""),
     ],
 )
-def test_no_entries_have_neither_terms_nor_marks(columns: Columns) -> None:
+def test_an_empty_batch_has_neither_terms_nor_marks(columns: Columns) -> None:
     with pytest.raises(ValueError, match="but no payloads"):
         unpack_entries(columns)
 

@@ -180,7 +180,7 @@ def test_5_2_a_server_votes_for_one_candidate_in_a_term(
 
 
 @pytest.mark.parametrize("later", [0, 1])
-def test_5_2_a_candidate_that_hears_a_leader_follows_it(later: int) -> None:
+def test_5_2_a_candidate_that_discovers_a_leader_becomes_a_follower(later: int) -> None:
     server = candidate()
     term = server.term + later
 
@@ -327,7 +327,7 @@ def test_5_3_a_follower_applies_what_it_learns_is_committed(
         (4, 3, (True, 4, 3, 2)),
     ],
 )
-def test_5_3_a_follower_refuses_what_does_not_follow_its_log(
+def test_5_3_a_follower_rejects_entries_that_fail_the_consistency_check(
     prev_index: int, prev_term: int, answer: tuple[bool, int, int, int]
 ) -> None:
     server = follower(terms=[1, 2], term=3)
@@ -348,7 +348,7 @@ def test_5_3_a_follower_refuses_what_does_not_follow_its_log(
         ((1, 1), [3], [1, 3], [2]),
     ],
 )
-def test_5_3_a_follower_replaces_what_conflicts_and_appends_what_is_missing(
+def test_5_3_a_follower_replaces_conflicting_entries_and_appends_missing_ones(
     prev: tuple[int, int], sent_terms: list[int], log: list[int], written: list[int]
 ) -> None:
     server = follower(terms=[1, 2], term=4)
@@ -372,7 +372,9 @@ def test_5_3_a_follower_replaces_what_conflicts_and_appends_what_is_missing(
         (1, 1, 2, 2, 2, 3, 3, 3, 3, 3),
     ],
 )
-def test_5_3_figure_7_a_leader_makes_every_followers_log_its_own(terms: tuple[int, ...]) -> None:
+def test_5_3_figure_7_a_leader_makes_every_followers_log_match_its_own(
+    terms: tuple[int, ...],
+) -> None:
     servers = Servers(config=PLAIN, configuration=voters(*THREE))
     leads = machine("a", terms=(1, 1, 4, 4, 5, 5, 6, 6, 6), term=7, config=PLAIN)
     follows = machine("b", terms=terms, term=7, config=PLAIN)
@@ -417,7 +419,7 @@ def test_5_4_1_a_vote_request_contains_the_last_log_index_and_term() -> None:
         ([2], 2, 1, False),
     ],
 )
-def test_5_4_1_only_one_whose_log_is_as_up_to_date_gets_a_vote(
+def test_5_4_1_only_a_candidate_with_an_up_to_date_log_gets_a_vote(
     own: list[int], last_term: int, last_index: int, granted: bool
 ) -> None:
     server = machine("a", terms=own, term=2, config=PLAIN)
@@ -457,7 +459,7 @@ def test_5_5_a_request_that_comes_twice_does_no_harm() -> None:
     assert server.last_index == 3
 
 
-def test_figure_2_a_late_append_does_not_take_back_what_was_acknowledged_since() -> None:
+def test_figure_2_a_late_append_does_not_remove_acknowledged_entries() -> None:
     server = follower()
     server.receive(AppendEntries("a", "b", 1, 1, 1, entries(1, 1, 1, first=2)), 0.0)
     persist_all(server)
@@ -515,7 +517,7 @@ def test_a_role_changes_as_figure_4_says() -> None:
     ]
 
 
-def test_5_2_who_grants_a_vote_waits_a_whole_timeout_for_the_one_that_may_lead() -> None:
+def test_5_2_granting_a_vote_resets_the_election_timeout() -> None:
     server = machine("a", term=5, config=PLAIN)
     before = server.next_timeout()
     assert before is not None

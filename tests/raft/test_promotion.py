@@ -45,7 +45,7 @@ def test_a_learner_that_has_everything_is_ready() -> None:
     assert catch_up.rounds == 0
 
 
-def test_a_round_ends_when_the_learner_has_what_the_log_had_at_its_beginning() -> None:
+def test_a_round_ends_when_the_learner_reaches_the_last_index_of_the_rounds_start() -> None:
     catch_up = CatchUp("n2", TIMEOUT)
 
     assert catch_up.observe(status(0, 100), 0.0) is Readiness.CATCHING_UP
@@ -98,7 +98,7 @@ def test_an_unresponsive_learner_is_reported_as_silent() -> None:
     assert catch_up.observe(status(9, 9, silent=1.0), 5.1) is Readiness.SILENT
 
 
-def test_only_a_leader_knows_and_only_of_members() -> None:
+def test_only_a_leader_reports_readiness_and_only_for_members() -> None:
     cluster = Cluster(seed=1)
     cluster.start(3)
     leader = cluster.elect()

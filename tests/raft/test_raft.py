@@ -95,7 +95,7 @@ def test_bootstrap_is_the_first_entry_of_the_log() -> None:
 
 
 @pytest.mark.parametrize("stir", ["bootstrapped", "voted"])
-def test_a_server_with_a_past_founds_nothing(stir: str) -> None:
+def test_a_server_with_existing_state_cannot_bootstrap(stir: str) -> None:
     server = new()
     if stir == "voted":
         server.receive(RequestVote("a", "b", 1, 1, 1), 0.0)
@@ -135,7 +135,7 @@ def test_fewer_entries_than_are_to_be_kept_are_all_kept() -> None:
     assert server.first_index == 1
 
 
-def test_the_configuration_of_a_second_snapshot_may_be_that_of_the_first() -> None:
+def test_two_snapshots_may_have_the_same_configuration() -> None:
     server = applied_to(9, trailing_entries=0)
     server.compact(7, b"state", 0.0)
 
@@ -242,7 +242,7 @@ def test_a_server_counts_its_operations() -> None:
         (RequestVote("a", "b", TERM_MAX + 1, 1, 1), "term out of range"),
     ],
 )
-def test_messages_that_can_not_be_are_rejected(message: Message, reason: str) -> None:
+def test_impossible_messages_are_rejected(message: Message, reason: str) -> None:
     for server in (machine("a"), Raft("a", Config(), rng=random.Random(1), now=0.0)):
         before = server.term
         server.receive(message, 0.0)
@@ -341,7 +341,7 @@ def test_wrong_arguments_are_refused(
 
 
 @pytest.mark.parametrize("now", [float("nan"), float("inf"), -float("inf"), 1e13])
-def test_a_server_begins_at_a_time_that_can_be(now: float) -> None:
+def test_a_server_needs_a_valid_start_time(now: float) -> None:
     with pytest.raises(ValueError, match="now must be"):
         new(now=now)
     with pytest.raises(TypeError, match="now must be"):
@@ -369,7 +369,7 @@ def test_a_payload_beyond_the_limit_is_dropped() -> None:
         servers["a"].propose_many([b"one", b"four"], servers.now)
 
 
-def test_an_id_must_be_one() -> None:
+def test_a_server_id_must_be_valid() -> None:
     with pytest.raises(ValueError, match="server ID"):
         new("")
 

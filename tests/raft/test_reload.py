@@ -98,7 +98,7 @@ def test_a_follower_past_the_new_timeout_campaigns_immediately() -> None:
     assert server.role is Role.PRE_CANDIDATE
 
 
-def test_the_timer_stays_as_it_is_where_its_range_does() -> None:
+def test_the_timer_is_unchanged_if_its_range_is_unchanged() -> None:
     server = machine()
     before = server.next_timeout()
 
@@ -144,7 +144,7 @@ def test_check_quorum_uses_the_reloaded_timeout() -> None:
     assert roles == [Role.LEADER, Role.FOLLOWER]
 
 
-def test_a_sleeping_group_sleeps_on() -> None:
+def test_a_sleeping_group_stays_asleep() -> None:
     servers = led(config=Config(quiescence=True))
     servers.advance(1.0)
     assert servers["a"].quiesce(servers.now)

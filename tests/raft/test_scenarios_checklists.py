@@ -203,7 +203,7 @@ def test_a_candidate_of_a_later_term_ends_a_transfer() -> None:
     )
 
 
-def test_a_transfer_that_was_given_up_does_not_hold_up_the_next_leadership() -> None:
+def test_an_aborted_transfer_does_not_block_the_next_leadership() -> None:
     """hashicorp/raft issue 696: the flag of a transfer outlived the leadership."""
     servers = led(config=PLAIN)
     servers.isolate("c")

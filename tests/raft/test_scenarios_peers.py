@@ -44,7 +44,7 @@ def test_an_election_takes_a_majority(size: int, up: int, elected: bool, pre_vot
     assert servers["a"].role is (Role.LEADER if elected else waiting)
 
 
-def test_messages_of_a_leader_of_old_are_ignored() -> None:
+def test_messages_from_a_former_leader_are_ignored() -> None:
     """etcd-io/raft TestOldMessages."""
     servers = led(config=PLAIN)
     old = servers["a"].term
@@ -78,7 +78,7 @@ def test_adding_a_member_twice_is_harmless() -> None:
     assert servers.applied["d"][-1][1] == b"x"
 
 
-def test_what_a_leader_could_not_commit_does_not_fill_its_next_term() -> None:
+def test_uncommitted_entries_of_an_earlier_term_do_not_count_toward_the_backlog() -> None:
     """raft-rs test_uncommitted_state_advance_ready_from_last_term."""
     config = Config(pre_vote=False, check_quorum=False, uncommitted_size_max=10)
     servers = led(config=config)
@@ -128,7 +128,7 @@ def test_a_read_is_confirmed_by_the_quorum_that_is_left() -> None:
     assert [event.read for event in of(ReadReady, servers.events["a"])] == [read]
 
 
-def test_what_is_handed_out_after_a_restart_follows_what_was_applied() -> None:
+def test_delivery_after_a_restart_resumes_after_the_applied_index() -> None:
     """etcd-io/raft TestRawNodeCommitPaginationAfterRestart: no matter how batches were cut."""
     servers = led("a", config=Config(committed_entries_max=2))
     servers["a"].propose_many([b"%d" % number for number in range(10)], servers.now)
@@ -164,7 +164,7 @@ def test_a_slow_follower_catches_up_after_a_compaction() -> None:
     assert servers.applied["c"] == [(102, b"hundred"), (103, b"next")]
 
 
-def test_leadership_is_handed_to_one_that_needs_a_snapshot_first() -> None:
+def test_leadership_is_transferred_to_a_follower_that_needs_a_snapshot_first() -> None:
     """etcd-io/raft TestLeaderTransferAfterSnapshot."""
     servers = led(config=Config(trailing_entries=0))
     servers.isolate("c")
@@ -194,7 +194,7 @@ def test_a_promoted_learner_can_lead() -> None:
     assert servers.leaders() == ["c"]
 
 
-def test_half_a_cluster_removes_nobody() -> None:
+def test_half_of_a_cluster_cannot_remove_a_member() -> None:
     """hashicorp/raft TestRaft_RemoveFollower_SplitCluster."""
     servers = led(*FIVE[:4])
     before = servers["a"].configuration
@@ -232,7 +232,7 @@ def test_votes_that_come_late_elect_no_second_leader() -> None:
     assert servers.leaders() == ["b"]
 
 
-def test_a_follower_that_was_out_of_reach_is_sent_entries_as_before() -> None:
+def test_replication_resumes_after_a_follower_was_unreachable() -> None:
     """etcd-io/raft heartbeat_resp_recovers_from_probing."""
     servers = led()
     servers["a"].unreachable("b", servers.now)

@@ -18,7 +18,7 @@ from tests.raft.test_scenarios_safety import PLAIN, on_disk
 from tests.raft.vocabulary import THREE, Servers, led, machine, persist_all
 
 
-def test_a_transfer_ends_when_its_time_is_over() -> None:
+def test_a_transfer_is_aborted_after_its_timeout() -> None:
     servers = led()
     servers.isolate("b")
     servers["a"].propose(b"x", servers.now)
@@ -29,7 +29,7 @@ def test_a_transfer_ends_when_its_time_is_over() -> None:
     assert servers["a"].status().transferee is None
 
 
-def test_a_leader_without_a_quorum_ends() -> None:
+def test_a_leader_without_a_quorum_steps_down() -> None:
     servers = led()
 
     servers["a"].handle_timeout(servers.now + 2 * servers.config.election_timeout)
@@ -37,7 +37,7 @@ def test_a_leader_without_a_quorum_ends() -> None:
     assert servers["a"].role is Role.FOLLOWER
 
 
-def test_an_earlier_term_with_the_longer_log_is_elected_in_the_end() -> None:
+def test_a_server_with_an_earlier_term_and_a_longer_log_is_eventually_elected() -> None:
     """Otherwise no server is: the others are in a later term, but their logs are too short."""
     servers = Servers(*THREE)
     servers.start("a", on_disk(THREE, 2, 2, term=2))
@@ -67,7 +67,7 @@ def test_a_server_that_was_cut_off_in_a_later_term_comes_back() -> None:
     assert servers["c"].applied_index == servers["a"].applied_index == servers["a"].last_index
 
 
-def test_a_server_that_was_cut_off_and_asks_first_disturbs_nobody() -> None:
+def test_pre_vote_keeps_a_partitioned_server_from_disrupting_the_cluster() -> None:
     servers = led()
     term = servers["a"].term
     servers.isolate("c")
@@ -81,7 +81,7 @@ def test_a_server_that_was_cut_off_and_asks_first_disturbs_nobody() -> None:
     assert (servers.leaders(), servers["c"].term) == (["a"], term)
 
 
-def test_a_learner_of_a_later_term_disturbs_nobody_for_long() -> None:
+def test_a_learner_with_a_later_term_disrupts_the_cluster_only_briefly() -> None:
     """hashicorp/raft issue 524: a non-voter made its leader step down again and again."""
     configuration = Configuration(voters=THREE, learners=("d",))
     servers = led(*THREE, "d", configuration=configuration)
@@ -130,7 +130,7 @@ def test_the_removal_of_a_follower_causes_no_election() -> None:
     assert (servers.leaders(), servers["a"].term, servers["b"].term) == (["a"], term, term)
 
 
-def test_two_of_whom_the_leader_is_removed_go_on_as_one() -> None:
+def test_a_two_server_cluster_continues_after_its_leader_is_removed() -> None:
     """etcd issue 12359: the survivor may neither know that the change is committed nor campaign."""
     servers = led("a", "b")
     servers["a"].change([RemoveMember("a")], servers.now)
@@ -143,7 +143,7 @@ def test_two_of_whom_the_leader_is_removed_go_on_as_one() -> None:
     assert servers["b"].configuration.members == ("b",)
 
 
-def test_a_leader_that_is_cut_off_loses_what_it_took_and_says_so() -> None:
+def test_an_isolated_leader_reports_its_uncommitted_proposals_as_lost() -> None:
     servers = led()
     servers.isolate("a")
     lost = servers["a"].propose(b"lost", servers.now)

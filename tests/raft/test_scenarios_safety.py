@@ -128,7 +128,7 @@ def test_an_acknowledgement_of_an_earlier_term_does_not_count() -> None:
     assert (before, server.commit_index) == (1, last)
 
 
-def test_a_message_without_entries_takes_nothing_back() -> None:
+def test_an_empty_append_removes_no_entries() -> None:
     server = machine("a", terms=[1, 1, 1])
 
     server.receive(AppendEntries("a", "b", 1, 2, 1), 0.0)
@@ -136,7 +136,7 @@ def test_a_message_without_entries_takes_nothing_back() -> None:
     assert server.last_index == 4
 
 
-def test_a_heartbeat_does_not_commit_what_conflicts() -> None:
+def test_a_heartbeat_does_not_commit_conflicting_entries() -> None:
     """A follower with as many entries as the leader, but different ones, does not commit them."""
     leader = elected(machine("a", terms=[2, 2], config=PLAIN), "b")
     leader.receive(AppendEntriesResponse("a", "b", leader.term, False, leader.last_index), 0.0)
@@ -149,7 +149,7 @@ def test_a_heartbeat_does_not_commit_what_conflicts() -> None:
     assert told == {"b": 4, "c": 0}
 
 
-def test_a_follower_commits_nothing_of_its_own_tail() -> None:
+def test_a_follower_does_not_commit_its_unverified_log_tail() -> None:
     """A short message with a high commit index proves nothing about later entries."""
     server = machine("a", terms=[2, 2, 2])
 
@@ -175,7 +175,7 @@ def test_entries_wait_for_the_snapshot_before_them() -> None:
     assert [type(output) for output in handed_out] == [SnapshotInstalled, EntriesCommitted]
 
 
-def test_a_quorum_that_shrinks_commits_what_it_has_at_once() -> None:
+def test_a_smaller_quorum_commits_replicated_entries_immediately() -> None:
     four = ("a", "b", "c", "d")
     server = elected(machine("a", *four, config=PLAIN), "b", "c")
     server.receive(AppendEntriesResponse("a", "b", 2, False, 2), 0.0)
@@ -216,7 +216,7 @@ def test_a_server_that_lacks_a_committed_entry_is_not_elected() -> None:
     assert servers["c"].term_at(log_id.index) == log_id.term
 
 
-def test_a_grant_that_outlives_a_crash_elects_nobody_without_what_was_claimed() -> None:
+def test_a_vote_granted_before_a_crash_cannot_elect_a_candidate_that_lost_entries() -> None:
     """The request may not leave before the log is durable: the grant is for that log."""
     servers = led("a", "b", "c", config=PLAIN)
     servers.elect("b")
@@ -318,7 +318,7 @@ def test_two_candidates_of_one_term_do_not_both_win() -> None:
 # --- changes
 
 
-def test_two_halves_of_a_changed_cluster_never_decide_apart() -> None:
+def test_old_and_new_configurations_never_decide_independently() -> None:
     """Ongaro's 2015 erratum: two changes that different leaders made on the same configuration."""
     four = ("a", "b", "c", "d")
     # With reusable IDs, only the comparison of logs keeps the removed server from winning.
@@ -379,7 +379,7 @@ def test_learners_confirm_no_read() -> None:
     assert of(ReadReady, servers.events["a"]) == []
 
 
-def test_an_answer_to_a_round_of_an_earlier_term_confirms_no_read() -> None:
+def test_a_heartbeat_response_from_an_earlier_term_confirms_no_read() -> None:
     """Round numbers restart in each term, so they repeat."""
     servers = led()
     server = servers["a"]

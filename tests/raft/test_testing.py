@@ -205,7 +205,7 @@ def test_unsynced_writes_may_be_lost_in_a_crash() -> None:
 
 
 @pytest.mark.parametrize("outputs", [1, 2, 3])
-def test_a_crash_at_a_seam_comes_after_so_many_outputs(outputs: int) -> None:
+def test_a_crash_can_be_scheduled_after_a_number_of_outputs(outputs: int) -> None:
     seen: list[str] = []
     cluster = Cluster(seed=1, on_output=lambda name, _: seen.append(name))
     cluster.start(3)
@@ -575,7 +575,7 @@ class Names:
         self.names = set(data.split(b","))
 
 
-def test_an_application_of_ones_own_is_driven() -> None:
+def test_a_custom_application_is_driven() -> None:
     cluster = founded(application=Names, config=Config(trailing_entries=0))
     leader, name = cluster.elect(), follower(cluster)
     cluster.crash(name)

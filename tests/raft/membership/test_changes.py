@@ -62,7 +62,7 @@ def test_no_single_change_leaves_a_joint_configuration() -> None:
     assert not change.enters_joint
 
 
-def test_a_context_does_not_keep_a_change_from_leaving() -> None:
+def test_a_change_with_a_context_can_leave_a_joint_configuration() -> None:
     assert Change(context=b"why").leaves_joint
 
 
@@ -94,7 +94,7 @@ def test_a_context_is_bounded() -> None:
         Change(context=bytes(CONTEXT_BYTES_MAX + 1))
 
 
-def test_a_refusal_says_which_rule_and_reads_as_one() -> None:
+def test_a_rejected_change_names_the_violated_rule_in_its_message() -> None:
     refused = ChangeRefused(ChangeRefusal.ALL_REMOVED)
 
     assert isinstance(refused, RaftError)

@@ -53,7 +53,7 @@ def test_ids_are_kept_in_order() -> None:
     assert Configuration(voters=["b", "a"]) == Configuration(voters=("a", "b"))
 
 
-def test_a_configuration_has_room_for_many() -> None:
+def test_a_configuration_can_hold_many_members() -> None:
     servers = [f"{number:05}" for number in range(MEMBERS_MAX)]
 
     assert len(Configuration(servers).voters) == MEMBERS_MAX
@@ -209,7 +209,7 @@ def test_many_learners_change_together_without_a_joint_configuration() -> None:
 # --- joint changes
 
 
-def test_several_changes_enter_a_joint_configuration_that_is_left_by_itself() -> None:
+def test_several_changes_enter_a_joint_configuration_that_is_left_automatically() -> None:
     joint = THREE.apply(Change([AddVoter("n4"), RemoveMember("n1")]))
 
     assert str(joint) == "voters=(n2 n3 n4)&&(n1 n2 n3) autoleave"
@@ -556,7 +556,7 @@ def test_a_long_form_of_the_same_configuration_is_refused() -> None:
         Configuration.decode(long)
 
 
-def test_more_bytes_than_any_configuration_has_are_not_even_read() -> None:
+def test_an_oversized_encoding_is_rejected_without_being_read() -> None:
     with pytest.raises(ValueError, match="the encoded configuration has more than"):
         Configuration.decode(bytes(20_000_000))
 

@@ -142,7 +142,7 @@ def test_the_quorum_index_is_the_highest_that_a_majority_has_reached(
     st.sampled_from(FIVE),
     st.booleans(),
 )
-def test_one_more_answer_never_takes_back_a_result(
+def test_an_additional_response_never_reverses_a_result(
     votes: dict[str, bool],
     pair: tuple[tuple[str, ...], tuple[str, ...]],
     server: str,
@@ -154,7 +154,7 @@ def test_one_more_answer_never_takes_back_a_result(
     assert before is PENDING or after is before
 
 
-def test_two_majorities_of_one_half_always_meet() -> None:
+def test_two_majorities_of_one_half_always_intersect() -> None:
     for half in halves(FIVE)[1:]:
         assert all(one & other for one in quorums(half) for other in quorums(half))
 
@@ -166,7 +166,7 @@ def test_a_majority_is_more_than_half() -> None:
     assert [majority(size) for size in range(1, 8)] == [1, 2, 2, 3, 3, 4, 4]
 
 
-def test_no_voters_at_all_have_won_every_vote_and_reached_every_index() -> None:
+def test_an_empty_voter_set_wins_every_vote_and_reaches_every_index() -> None:
     assert vote_result({}, ()) is WON
     assert committed_index({}, ()) == INFINITY
 

@@ -14,14 +14,14 @@ BUGS = (
         "A vote is written only if its term is new: after a crash another gets one in that term.",
         (Edit(_ELECTIONS + "on_request", "self._durability.changed()", "pass"),),
         (
-            "server.test_durability::test_a_vote_in_a_term_that_is_known_already_is_durable_before_it_is_told",
+            "server.test_durability::test_a_vote_in_the_current_term_is_durable_before_the_response_is_sent",
         ),
     ),
     Bug(
         "impatient-voter",
         "Who votes does not wait anew, and campaigns against the one that it voted for.",
         (Edit(_ELECTIONS + "on_request", "self.rearm()", "pass"),),
-        ("test_paper::test_5_2_who_grants_a_vote_waits_a_whole_timeout_for_the_one_that_may_lead",),
+        ("test_paper::test_5_2_granting_a_vote_resets_the_election_timeout",),
     ),
     Bug(
         "no-log-check",
@@ -35,8 +35,8 @@ BUGS = (
         ),
         (
             "test_scenarios_safety::test_a_server_that_lacks_a_committed_entry_is_not_elected",
-            "test_paper::test_5_4_1_only_one_whose_log_is_as_up_to_date_gets_a_vote",
-            "test_scenarios_safety::test_two_halves_of_a_changed_cluster_never_decide_apart",
+            "test_paper::test_5_4_1_only_a_candidate_with_an_up_to_date_log_gets_a_vote",
+            "test_scenarios_safety::test_old_and_new_configurations_never_decide_independently",
         ),
     ),
     Bug(
@@ -52,7 +52,7 @@ BUGS = (
         ),
         (
             "test_scenarios_safety::test_the_log_of_the_latest_term_wins_over_the_longer_one",
-            "test_paper::test_5_4_1_only_one_whose_log_is_as_up_to_date_gets_a_vote",
+            "test_paper::test_5_4_1_only_a_candidate_with_an_up_to_date_log_gets_a_vote",
         ),
     ),
     Bug(
@@ -143,7 +143,7 @@ BUGS = (
                 "    elif seq <= self._confirmed:",
             ),
         ),
-        ("server.test_durability::test_the_own_vote_counts_only_when_it_is_durable",),
+        ("server.test_durability::test_a_candidates_own_vote_counts_only_when_durable",),
     ),
     Bug(
         "request-before-disk",
@@ -157,8 +157,8 @@ BUGS = (
             ),
         ),
         (
-            "test_scenarios_safety::test_a_grant_that_outlives_a_crash_elects_nobody_without_what_was_claimed",
-            "server.test_durability::test_a_vote_request_leaves_only_when_term_vote_and_log_are_durable",
+            "test_scenarios_safety::test_a_vote_granted_before_a_crash_cannot_elect_a_candidate_that_lost_entries",
+            "server.test_durability::test_a_vote_request_is_sent_only_when_term_vote_and_log_are_durable",
         ),
     ),
     Bug(
@@ -172,8 +172,8 @@ BUGS = (
             ),
         ),
         (
-            "test_scenarios_safety::test_a_grant_that_outlives_a_crash_elects_nobody_without_what_was_claimed",
-            "server.test_durability::test_answers_to_pre_votes_wait_for_the_term_that_they_tell",
+            "test_scenarios_safety::test_a_vote_granted_before_a_crash_cannot_elect_a_candidate_that_lost_entries",
+            "server.test_durability::test_a_pre_vote_response_waits_until_the_term_is_durable",
         ),
     ),
     Bug(
@@ -204,7 +204,7 @@ BUGS = (
                 "    self._votes[missing[0] if again else message.source] = vote",
             ),
         ),
-        ("server.test_elections::test_the_first_answer_of_each_voter_counts",),
+        ("server.test_elections::test_only_the_first_response_of_each_voter_counts",),
     ),
     Bug(
         "joint-vote-by-one-half",
@@ -259,8 +259,8 @@ BUGS = (
             ),
         ),
         (
-            "server.test_elections::test_a_pre_vote_is_granted_in_a_later_term_whoever_had_our_vote",
-            "server.test_stickiness::test_the_leader_itself_is_no_rival_of_the_leader",
+            "server.test_elections::test_a_pre_vote_for_a_later_term_is_granted_regardless_of_the_current_vote",
+            "server.test_stickiness::test_a_pre_vote_request_from_the_current_leader_is_granted",
             "test_scenarios_progress::test_a_pre_vote_that_ends_in_a_tie_is_repeated",
         ),
     ),
@@ -274,7 +274,7 @@ BUGS = (
                 "if False:",
             ),
         ),
-        ("server.test_elections::test_asking_in_advance_binds_nobody",),
+        ("server.test_elections::test_granting_a_pre_vote_changes_neither_term_nor_vote",),
     ),
     Bug(
         "earlier-pre-candidate-unanswered",
@@ -288,8 +288,8 @@ BUGS = (
             ),
         ),
         (
-            "test_scenarios_progress::test_an_earlier_term_with_the_longer_log_is_elected_in_the_end",
-            "server.test_elections::test_a_pre_candidate_of_an_earlier_term_learns_ours",
+            "test_scenarios_progress::test_a_server_with_an_earlier_term_and_a_longer_log_is_eventually_elected",
+            "server.test_elections::test_a_pre_candidate_of_an_earlier_term_learns_the_current_term",
         ),
     ),
     Bug(
@@ -306,7 +306,7 @@ BUGS = (
         (
             "test_scenarios_progress::test_a_server_that_was_cut_off_in_a_later_term_comes_back",
             "test_paper::test_5_1_a_request_of_an_earlier_term_is_refused",
-            "test_scenarios_progress::test_a_learner_of_a_later_term_disturbs_nobody_for_long",
+            "test_scenarios_progress::test_a_learner_with_a_later_term_disrupts_the_cluster_only_briefly",
         ),
     ),
     Bug(
@@ -326,9 +326,9 @@ BUGS = (
             ),
         ),
         (
-            "server.test_stickiness::test_a_server_that_hears_a_leader_refuses_others_and_says_why",
-            "server.test_stickiness::test_a_leader_that_hears_its_quorum_sticks_to_itself",
-            "test_scenarios_progress::test_a_server_that_was_cut_off_and_asks_first_disturbs_nobody",
+            "server.test_stickiness::test_a_server_with_a_live_leader_rejects_other_candidates_with_a_reason",
+            "server.test_stickiness::test_a_leader_with_quorum_contact_ignores_vote_requests",
+            "test_scenarios_progress::test_pre_vote_keeps_a_partitioned_server_from_disrupting_the_cluster",
         ),
     ),
     Bug(
@@ -342,10 +342,10 @@ BUGS = (
             ),
         ),
         (
-            "server.test_stickiness::test_a_candidate_that_the_leader_sent_gets_a_vote_at_once",
-            "server.test_transfer::test_leadership_is_handed_over_by_way_of_a_follower",
+            "server.test_stickiness::test_a_transferee_gets_a_vote_immediately",
+            "server.test_transfer::test_a_follower_forwards_a_leadership_transfer_request",
             "test_scenarios_peers::test_a_promoted_learner_can_lead",
-            "test_scenarios_peers::test_leadership_is_handed_to_one_that_needs_a_snapshot_first",
+            "test_scenarios_peers::test_leadership_is_transferred_to_a_follower_that_needs_a_snapshot_first",
         ),
     ),
     Bug(
@@ -359,9 +359,7 @@ BUGS = (
                 "return False and core.log",
             ),
         ),
-        (
-            "server.test_elections::test_nobody_campaigns_by_a_configuration_that_is_known_to_be_replaced",
-        ),
+        ("server.test_elections::test_a_server_does_not_campaign_with_a_superseded_configuration",),
     ),
     Bug(
         "campaign-with-pending-snapshot",
@@ -394,7 +392,7 @@ BUGS = (
                 "False",
             ),
         ),
-        ("server.test_transfer::test_a_stale_wish_to_take_over_is_ignored",),
+        ("server.test_transfer::test_timeout_now_from_an_earlier_term_is_ignored",),
     ),
     Bug(
         "deaf-candidate",
@@ -406,7 +404,7 @@ BUGS = (
                 "pass",
             ),
         ),
-        ("test_paper::test_5_2_a_candidate_that_hears_a_leader_follows_it",),
+        ("test_paper::test_5_2_a_candidate_that_discovers_a_leader_becomes_a_follower",),
     ),
     Bug(
         "regressed-server-votes",
@@ -426,6 +424,6 @@ BUGS = (
                 "if False:",
             ),
         ),
-        ("server.test_stickiness::test_a_restarted_server_votes_for_nobody_for_a_while",),
+        ("server.test_stickiness::test_a_restarted_server_initially_grants_no_votes",),
     ),
 )

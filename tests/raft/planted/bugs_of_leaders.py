@@ -24,7 +24,7 @@ BUGS = (
         (Edit(_LEADER + "change", "if self._pending_change_index > core.applied:", "if False:"),),
         (
             "server.test_changing::test_one_change_at_a_time",
-            "server.test_changing::test_a_new_leader_waits_for_what_it_took_over",
+            "server.test_changing::test_a_new_leader_rejects_changes_until_inherited_entries_are_applied",
         ),
     ),
     Bug(
@@ -37,7 +37,9 @@ BUGS = (
                 "self._pending_change_index = 0",
             ),
         ),
-        ("server.test_changing::test_a_new_leader_waits_for_what_it_took_over",),
+        (
+            "server.test_changing::test_a_new_leader_rejects_changes_until_inherited_entries_are_applied",
+        ),
     ),
     Bug(
         "many-voters-at-once",
@@ -56,7 +58,7 @@ BUGS = (
         ),
         (
             "membership.test_configuration::test_two_voters_do_not_change_without_a_joint_configuration",
-            "membership.test_configuration::test_several_changes_enter_a_joint_configuration_that_is_left_by_itself",
+            "membership.test_configuration::test_several_changes_enter_a_joint_configuration_that_is_left_automatically",
         ),
     ),
     Bug(
@@ -89,8 +91,8 @@ BUGS = (
         "A leader that is no voter any more goes on: its group is stuck with it.",
         (_STAYS,),
         (
-            "server.test_changing::test_a_removed_leader_without_heirs_steps_down_too",
-            "server.test_changing::test_a_removed_leader_steps_down_and_another_takes_over_at_once",
+            "server.test_changing::test_a_removed_leader_without_a_successor_also_steps_down",
+            "server.test_changing::test_a_removed_leader_steps_down_and_is_replaced_immediately",
         ),
     ),
     Bug(
@@ -103,7 +105,7 @@ BUGS = (
                 "",
             ),
         ),
-        ("test_scenarios_safety::test_a_quorum_that_shrinks_commits_what_it_has_at_once",),
+        ("test_scenarios_safety::test_a_smaller_quorum_commits_replicated_entries_immediately",),
     ),
     Bug(
         "removed-member-not-told",
@@ -116,8 +118,8 @@ BUGS = (
             ),
         ),
         (
-            "server.test_changing::test_a_removed_member_is_told_and_does_not_disturb",
-            "server.test_changing::test_a_removed_member_that_refuses_entries_is_told_nothing",
+            "server.test_changing::test_a_removed_member_is_notified_and_does_not_disrupt_the_cluster",
+            "server.test_changing::test_a_removed_member_that_rejects_entries_is_not_notified",
         ),
     ),
     Bug(
@@ -133,8 +135,8 @@ BUGS = (
             ),
         ),
         (
-            "server.test_reads::test_a_read_without_a_quorum_waits_and_fails_in_the_end",
-            "server.test_reads::test_a_learners_answer_confirms_nothing",
+            "server.test_reads::test_a_read_without_a_quorum_waits_and_eventually_fails",
+            "server.test_reads::test_a_learners_response_does_not_confirm_a_read",
             "test_scenarios_peers::test_a_read_is_confirmed_by_the_quorum_that_is_left",
         ),
     ),
@@ -144,8 +146,8 @@ BUGS = (
         "yet what is committed.",
         (Edit(_READS + "_serve", "if leader.has_committed:", "if True:"),),
         (
-            "server.test_reads::test_a_new_leader_answers_when_it_has_committed_an_entry_of_its_term",
-            "server.test_reads::test_a_server_alone_does_not_know_what_it_committed_before_its_term_begins",
+            "server.test_reads::test_a_new_leader_serves_reads_after_committing_an_entry_of_its_term",
+            "server.test_reads::test_a_single_server_serves_reads_only_after_committing_an_entry_of_its_term",
         ),
     ),
     Bug(
@@ -166,7 +168,7 @@ BUGS = (
             ),
         ),
         (
-            "server.test_reads::test_a_server_alone_does_not_know_what_it_committed_before_its_term_begins",
+            "server.test_reads::test_a_single_server_serves_reads_only_after_committing_an_entry_of_its_term",
         ),
     ),
     Bug(
@@ -184,9 +186,7 @@ BUGS = (
                 "    if leader.has_committed:\n",
             ),
         ),
-        (
-            "server.test_reads::test_a_removed_leader_whose_configuration_has_one_other_voter_answers_nothing",
-        ),
+        ("server.test_reads::test_a_removed_leader_serves_no_reads_when_one_other_voter_remains",),
     ),
     Bug(
         "reads-outlive-term",
@@ -195,7 +195,7 @@ BUGS = (
         (Edit(_READS + "on_leader_changed", "self.unconfirmed.clear()", "pass"),),
         (
             "test_scenarios_safety::test_a_read_that_waits_does_not_outlive_its_leaders_term",
-            "server.test_reads::test_rounds_that_nobody_answers_are_forgotten_in_the_end",
+            "server.test_reads::test_unacknowledged_heartbeat_rounds_are_eventually_discarded",
         ),
     ),
     Bug(
@@ -210,14 +210,14 @@ BUGS = (
                 "    if term < core.term:",
             ),
         ),
-        ("test_scenarios_safety::test_an_answer_to_a_round_of_an_earlier_term_confirms_no_read",),
+        ("test_scenarios_safety::test_a_heartbeat_response_from_an_earlier_term_confirms_no_read",),
     ),
     Bug(
         "read-joins-sent-round",
         "A read joins a round of heartbeats that was sent before it began (etcd issue 20418).",
         (Edit(_ROUNDS + "begin", "if not self._is_open():", "if not self.latest:"),),
         (
-            "server.test_reads::test_only_an_answer_to_a_round_that_began_after_the_read_confirms_it",
+            "server.test_reads::test_only_a_heartbeat_round_that_began_after_a_read_confirms_the_read",
         ),
     ),
     Bug(
@@ -244,7 +244,7 @@ BUGS = (
             ),
         ),
         (
-            "server.test_leases::test_a_lease_is_measured_from_the_sending_of_what_a_quorum_answered",
+            "server.test_leases::test_a_lease_starts_when_the_heartbeat_that_a_quorum_acknowledged_was_sent",
         ),
     ),
     Bug(
@@ -258,7 +258,7 @@ BUGS = (
             ),
         ),
         (
-            "server.test_leases::test_a_lease_is_measured_from_the_sending_of_what_a_quorum_answered",
+            "server.test_leases::test_a_lease_starts_when_the_heartbeat_that_a_quorum_acknowledged_was_sent",
         ),
     ),
     Bug(
@@ -273,7 +273,7 @@ BUGS = (
         ),
         (
             "server.test_leases::test_a_lease_ends_before_anyone_else_can_lead",
-            "server.test_leases::test_a_lease_is_measured_from_the_sending_of_what_a_quorum_answered",
+            "server.test_leases::test_a_lease_starts_when_the_heartbeat_that_a_quorum_acknowledged_was_sent",
         ),
     ),
     Bug(
@@ -281,7 +281,7 @@ BUGS = (
         "A leader that told another to take over at once still trusts its lease.",
         (Edit(_ROUNDS + "end_leases", "self._lease_void = True", "pass"),),
         (
-            "server.test_leases::test_without_a_lease_the_read_goes_the_long_way",
+            "server.test_leases::test_without_a_lease_a_read_falls_back_to_read_index",
             "server.test_leases::test_there_is_no_lease_in_a_term_in_which_leadership_was_transferred",
         ),
     ),
@@ -289,7 +289,7 @@ BUGS = (
         "transfer-without-end",
         "A transfer that fails is never given up: no proposals are taken any more.",
         (Edit(_TRANSFER + "handle_timeout", "if self._due <= self._core.now:", "if False:"),),
-        ("test_scenarios_progress::test_a_transfer_ends_when_its_time_is_over",),
+        ("test_scenarios_progress::test_a_transfer_is_aborted_after_its_timeout",),
     ),
     Bug(
         "transfer-outlives-term",
@@ -297,7 +297,7 @@ BUGS = (
         (Edit(_TRANSFER + "leader_changed", "if leader is not None and", "if False and"),),
         (
             "server.test_transfer::test_leadership_is_handed_over",
-            "server.test_transfer::test_a_transfer_ends_with_any_other_leader",
+            "server.test_transfer::test_a_transfer_ends_when_any_other_server_becomes_leader",
         ),
     ),
     Bug(
@@ -334,7 +334,7 @@ BUGS = (
                 "if False:",
             ),
         ),
-        ("server.test_transfer::test_proposals_and_changes_are_dropped_meanwhile",),
+        ("server.test_transfer::test_proposals_and_changes_are_dropped_during_a_transfer",),
     ),
     Bug(
         "leader-without-quorum",
@@ -346,7 +346,7 @@ BUGS = (
                 "            pass\n",
             ),
         ),
-        ("test_scenarios_progress::test_a_leader_without_a_quorum_ends",),
+        ("test_scenarios_progress::test_a_leader_without_a_quorum_steps_down",),
     ),
     Bug(
         "sleeps-too-early",

@@ -18,7 +18,9 @@ BUGS = (
                 "if True:",
             ),
         ),
-        ("server.test_replication::test_what_follows_a_snapshot_under_way_is_kept_within_a_bound",),
+        (
+            "server.test_replication::test_entries_after_a_snapshot_in_flight_are_retained_up_to_a_limit",
+        ),
     ),
     Bug(
         "early-chunks-dropped",
@@ -31,7 +33,7 @@ BUGS = (
             ),
         ),
         (
-            "server.test_snapshot_receiving::test_a_chunk_is_answered_with_what_is_here_without_a_gap",
+            "server.test_snapshot_receiving::test_a_chunk_response_reports_the_contiguous_bytes_received",
         ),
     ),
     Bug(
@@ -45,7 +47,7 @@ BUGS = (
             ),
         ),
         (
-            "server.test_early_messages::test_entries_that_come_early_are_appended_once_those_before_them_are_here",
+            "server.test_early_messages::test_out_of_order_entries_are_appended_once_the_gap_is_filled",
         ),
     ),
     Bug(

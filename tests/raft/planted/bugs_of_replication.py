@@ -53,7 +53,7 @@ BUGS = (
             ),
         ),
         (
-            "server.test_durability::test_a_leaders_entries_leave_at_once_but_its_own_log_counts_when_durable",
+            "server.test_durability::test_a_leader_sends_entries_immediately_but_counts_its_log_only_when_durable",
         ),
     ),
     Bug(
@@ -85,7 +85,7 @@ BUGS = (
         "Entries are acknowledged before they are durable.",
         (Edit(_DURABILITY + "acknowledge", "self.send_when_durable(", "core.send("),),
         (
-            "server.test_durability::test_a_refusal_between_two_acknowledgements_keeps_them_apart",
+            "server.test_durability::test_acknowledgements_are_not_merged_across_a_rejection",
             "server.test_durability::test_nothing_is_acknowledged_before_it_is_durable",
         ),
     ),
@@ -101,8 +101,8 @@ BUGS = (
             ),
         ),
         (
-            "test_paper::test_5_3_a_follower_replaces_what_conflicts_and_appends_what_is_missing",
-            "test_paper::test_figure_2_a_late_append_does_not_take_back_what_was_acknowledged_since",
+            "test_paper::test_5_3_a_follower_replaces_conflicting_entries_and_appends_missing_ones",
+            "test_paper::test_figure_2_a_late_append_does_not_remove_acknowledged_entries",
         ),
     ),
     Bug(
@@ -118,7 +118,7 @@ BUGS = (
                 "    if count:\n        if prev == log.last_index:",
             ),
         ),
-        ("test_scenarios_safety::test_a_message_without_entries_takes_nothing_back",),
+        ("test_scenarios_safety::test_an_empty_append_removes_no_entries",),
     ),
     Bug(
         "commits-what-it-has",
@@ -132,7 +132,7 @@ BUGS = (
             ),
         ),
         (
-            "test_scenarios_safety::test_a_follower_commits_nothing_of_its_own_tail",
+            "test_scenarios_safety::test_a_follower_does_not_commit_its_unverified_log_tail",
             "server.test_following::test_a_follower_commits_no_more_than_the_message_proves",
         ),
     ),
@@ -146,7 +146,7 @@ BUGS = (
                 "self._durability.acknowledge(message.source, log.last_index)",
             ),
         ),
-        ("test_paper::test_5_3_a_follower_refuses_what_does_not_follow_its_log",),
+        ("test_paper::test_5_3_a_follower_rejects_entries_that_fail_the_consistency_check",),
     ),
     Bug(
         "no-consistency-check",
@@ -161,7 +161,7 @@ BUGS = (
         ),
         (
             "test_scenarios_safety::test_figure_8_an_entry_of_an_earlier_term_that_a_majority_has_can_still_be_replaced",
-            "test_paper::test_5_3_a_follower_refuses_what_does_not_follow_its_log",
+            "test_paper::test_5_3_a_follower_rejects_entries_that_fail_the_consistency_check",
         ),
     ),
     Bug(
@@ -176,8 +176,8 @@ BUGS = (
             ),
         ),
         (
-            "test_scenarios_safety::test_a_heartbeat_does_not_commit_what_conflicts",
-            "server.test_leading::test_a_heartbeat_tells_only_what_its_receiver_has",
+            "test_scenarios_safety::test_a_heartbeat_does_not_commit_conflicting_entries",
+            "server.test_leading::test_a_heartbeats_commit_index_is_capped_at_the_followers_match_index",
         ),
     ),
     Bug(
@@ -185,7 +185,7 @@ BUGS = (
         "A leader takes the index of a rejection for acknowledged.",
         (Edit(_REPLICATION + "on_append_response", "if message.rejected:", "if False:"),),
         (
-            "test_paper::test_5_3_figure_7_a_leader_makes_every_followers_log_its_own",
+            "test_paper::test_5_3_figure_7_a_leader_makes_every_followers_log_match_its_own",
             "test_scenarios_peers::test_a_slow_follower_catches_up_after_a_compaction",
         ),
     ),
@@ -230,8 +230,8 @@ BUGS = (
         (Edit(_REPLICATION + "on_heartbeat_response", "peer.paused = False", "pass"),),
         (
             "test_scenarios_progress::test_a_probe_that_was_lost_is_sent_again",
-            "server.test_replication::test_an_answered_heartbeat_lets_the_next_probe_go",
-            "test_scenarios_progress::test_a_leader_that_is_cut_off_loses_what_it_took_and_says_so",
+            "server.test_replication::test_a_heartbeat_response_allows_the_next_probe",
+            "test_scenarios_progress::test_an_isolated_leader_reports_its_uncommitted_proposals_as_lost",
         ),
     ),
     Bug(
@@ -244,9 +244,7 @@ BUGS = (
                 "pass",
             ),
         ),
-        (
-            "server.test_replication::test_what_may_be_lost_is_found_out_by_a_message_without_entries",
-        ),
+        ("server.test_replication::test_an_empty_append_detects_lost_entries",),
     ),
     Bug(
         "window-without-limit",
@@ -259,8 +257,8 @@ BUGS = (
             ),
         ),
         (
-            "server.test_replication::test_messages_and_what_is_under_way_are_limited",
-            "server.test_replication::test_an_answer_frees_its_place_in_the_window",
+            "server.test_replication::test_message_size_and_messages_in_flight_are_limited",
+            "server.test_replication::test_a_response_frees_a_slot_in_the_inflight_window",
         ),
     ),
     Bug(
@@ -274,7 +272,9 @@ BUGS = (
                 "(seq, last, size) for",
             ),
         ),
-        ("server.test_durability::test_a_write_of_what_was_truncated_since_does_not_count",),
+        (
+            "server.test_durability::test_a_write_of_entries_that_were_since_truncated_does_not_count",
+        ),
     ),
     Bug(
         "truncated-stays-durable",
@@ -287,7 +287,9 @@ BUGS = (
             ),
             Edit(_DURABILITY + "_take_back", "self.index = min(self.index, index)", "pass"),
         ),
-        ("server.test_durability::test_a_write_of_what_was_truncated_since_does_not_count",),
+        (
+            "server.test_durability::test_a_write_of_entries_that_were_since_truncated_does_not_count",
+        ),
     ),
     Bug(
         "truncated-is-acknowledged",
@@ -299,7 +301,7 @@ BUGS = (
                 "",
             ),
         ),
-        ("server.test_durability::test_what_was_truncated_since_is_not_acknowledged",),
+        ("server.test_durability::test_truncated_entries_are_not_acknowledged",),
     ),
     Bug(
         "applied-before-disk",
@@ -319,7 +321,7 @@ BUGS = (
             Edit(_APPLYING + "apply", "or durability.snapshot_due is not None", ""),
         ),
         (
-            "server.test_durability::test_what_is_committed_is_handed_out_only_when_it_is_durable_here",
+            "server.test_durability::test_committed_entries_are_delivered_only_when_locally_durable",
             "test_scenarios_safety::test_entries_wait_for_the_snapshot_before_them",
             "server.test_snapshot_receiving::test_a_second_snapshot_overtakes_the_first_on_its_way_to_disk",
         ),
@@ -335,7 +337,7 @@ BUGS = (
             ),
         ),
         (
-            "server.test_snapshot_receiving::test_a_snapshot_of_what_is_committed_here_is_not_needed",
+            "server.test_snapshot_receiving::test_a_snapshot_of_locally_committed_entries_is_not_installed",
         ),
     ),
     Bug(
@@ -350,8 +352,8 @@ BUGS = (
             ),
         ),
         (
-            "server.test_snapshot_receiving::test_a_snapshot_of_what_the_log_has_only_commits_it",
-            "server.test_snapshot_receiving::test_a_part_that_is_no_longer_needed_is_dropped",
+            "server.test_snapshot_receiving::test_a_snapshot_that_matches_the_log_only_advances_the_commit_index",
+            "server.test_snapshot_receiving::test_an_obsolete_partial_snapshot_is_dropped",
         ),
     ),
     Bug(
@@ -367,7 +369,7 @@ BUGS = (
         ),
         (
             "server.test_replication::test_an_installed_snapshot_is_followed_by_entries",
-            "server.test_replication::test_what_follows_a_snapshot_under_way_is_kept_within_a_bound",
+            "server.test_replication::test_entries_after_a_snapshot_in_flight_are_retained_up_to_a_limit",
         ),
     ),
     Bug(
@@ -399,7 +401,7 @@ BUGS = (
             ),
         ),
         (
-            "server.test_open_proposals::test_what_the_next_leader_removes_may_be_committed_by_the_one_after_it",
+            "server.test_open_proposals::test_an_entry_that_the_next_leader_removes_may_be_committed_by_a_later_leader",
         ),
     ),
 )

@@ -33,7 +33,7 @@ BUGS = (
                 "len(values) // 2",
             ),
         ),
-        ("test_scenarios_peers::test_half_a_cluster_removes_nobody",),
+        ("test_scenarios_peers::test_half_of_a_cluster_cannot_remove_a_member",),
     ),
     Bug(
         "earlier-terms-are-heard",
@@ -46,7 +46,7 @@ BUGS = (
             ),
         ),
         (
-            "test_scenarios_peers::test_messages_of_a_leader_of_old_are_ignored",
+            "test_scenarios_peers::test_messages_from_a_former_leader_are_ignored",
             "test_paper::test_5_1_a_request_of_an_earlier_term_is_refused",
         ),
     ),
@@ -66,7 +66,7 @@ BUGS = (
                 "        pass",
             ),
         ),
-        ("test_scenarios_peers::test_a_follower_that_was_out_of_reach_is_sent_entries_as_before",),
+        ("test_scenarios_peers::test_replication_resumes_after_a_follower_was_unreachable",),
     ),
     Bug(
         "backlog-without-limit",
@@ -84,7 +84,9 @@ BUGS = (
                 "self._backlog_size = core.stats.proposed",
             ),
         ),
-        ("test_scenarios_peers::test_what_a_leader_could_not_commit_does_not_fill_its_next_term",),
+        (
+            "test_scenarios_peers::test_uncommitted_entries_of_an_earlier_term_do_not_count_toward_the_backlog",
+        ),
     ),
     Bug(
         "applied-forgotten",
@@ -96,7 +98,7 @@ BUGS = (
                 "min(covered, last)",
             ),
         ),
-        ("test_scenarios_peers::test_what_is_handed_out_after_a_restart_follows_what_was_applied",),
+        ("test_scenarios_peers::test_delivery_after_a_restart_resumes_after_the_applied_index",),
     ),
     Bug(
         "leader-not-named",
@@ -111,7 +113,9 @@ BUGS = (
             Edit(_LEADER + "_leave", "core.send(self.replication.heartbeat(peer, 0))", "pass"),
             Edit(_LEADER + "_leave", "self._ask_to_take_over(self._heirs())", "pass"),
         ),
-        ("test_scenarios_progress::test_two_of_whom_the_leader_is_removed_go_on_as_one",),
+        (
+            "test_scenarios_progress::test_a_two_server_cluster_continues_after_its_leader_is_removed",
+        ),
     ),
     Bug(
         "removed-without-a-word",

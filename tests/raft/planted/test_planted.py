@@ -52,7 +52,7 @@ def test_without_a_bug_nothing_is_killed() -> None:
     assert by_tests(NO_BUG, killers) == []
 
 
-def test_a_bug_is_gone_when_it_was_looked_for() -> None:
+def test_a_planted_bug_is_removed_after_the_run() -> None:
     edit = Edit("raft.membership.quorum:majority", "// 2 + 1", "// 2")
     with Bug("half", "Half of the voters decide.", (edit,), ()).planted():
         planted = majority(4)
@@ -67,13 +67,13 @@ def test_a_bug_that_no_longer_matches_the_source_is_reported() -> None:
         pass
 
 
-def test_each_bug_has_a_name_of_its_own_and_says_what_is_wrong() -> None:
+def test_each_bug_has_a_unique_name_and_a_description() -> None:
     assert all(name == bug.name and bug.what.endswith(".") for name, bug in BUGS.items())
     assert len({bug.what for bug in BUGS.values()}) == len(BUGS)
 
 
 @pytest.mark.slow
-def test_random_runs_pass_and_find_every_bug_that_is_about_progress_alone() -> None:
+def test_random_runs_pass_and_find_every_liveness_bug() -> None:
     for seed in range(100):
         Steady(seed).play()
     for bug in bugs_of_progress.BUGS:

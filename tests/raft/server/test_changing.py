@@ -33,7 +33,7 @@ FOUR = (*THREE, "d")
 FIVE = (*FOUR, "e")
 
 
-def test_a_single_change_comes_into_force_when_it_is_committed() -> None:
+def test_a_single_change_takes_effect_when_committed() -> None:
     servers = led(*FOUR, configuration=voters(*THREE))
     assert servers["d"].configuration == Configuration()
 
@@ -85,7 +85,7 @@ def test_a_committed_change_is_pending_until_it_is_durable_on_the_leader() -> No
         server.change([RemoveMember("b")], servers.now)
 
 
-def test_a_new_leader_waits_for_what_it_took_over() -> None:
+def test_a_new_leader_rejects_changes_until_inherited_entries_are_applied() -> None:
     """There may be a change among it that is not in force."""
     servers = led(config=Config(pre_vote=False, check_quorum=False))
     servers["a"].propose(b"x", servers.now)
@@ -123,7 +123,7 @@ def test_a_change_that_is_not_allowed_is_refused_with_the_reason() -> None:
         servers["b"].change([AddLearner("d")], servers.now)
 
 
-def test_several_changes_go_through_a_joint_configuration_that_is_left_by_itself() -> None:
+def test_several_changes_go_through_a_joint_configuration_that_is_left_automatically() -> None:
     servers = led(*FIVE, configuration=voters(*THREE))
 
     servers["a"].change([AddVoter("d"), AddVoter("e"), RemoveMember("b")], servers.now)
@@ -182,7 +182,7 @@ def test_the_next_leader_leaves_a_joint_configuration_too() -> None:
     assert servers[leader].configuration == voters(*FOUR)
 
 
-def test_a_removed_leader_steps_down_and_another_takes_over_at_once() -> None:
+def test_a_removed_leader_steps_down_and_is_replaced_immediately() -> None:
     servers = led()
 
     servers["a"].change([RemoveMember("a")], servers.now)
@@ -194,7 +194,7 @@ def test_a_removed_leader_steps_down_and_another_takes_over_at_once() -> None:
     assert servers["a"].next_timeout() is None
 
 
-def test_a_removed_leader_without_heirs_steps_down_too() -> None:
+def test_a_removed_leader_without_a_successor_also_steps_down() -> None:
     servers = led("a", "b", configuration=Configuration(voters=("a", "b")))
     servers["a"].change(Change([RemoveMember("a")], Transition.EXPLICIT), servers.now)
     servers.deliver()
@@ -205,7 +205,7 @@ def test_a_removed_leader_without_heirs_steps_down_too() -> None:
     assert servers.leaders() == ["b"]
 
 
-def test_a_removed_member_is_told_and_does_not_disturb() -> None:
+def test_a_removed_member_is_notified_and_does_not_disrupt_the_cluster() -> None:
     servers = led()
 
     servers["a"].change([RemoveMember("c")], servers.now)
@@ -226,7 +226,7 @@ def test_queued_messages_to_a_removed_member_are_dropped() -> None:
     assert {message.to for message in sent(drain(servers["a"]))} == {"b"}
 
 
-def test_a_change_does_not_part_a_learner_from_its_leader() -> None:
+def test_a_change_does_not_disconnect_a_learner_from_its_leader() -> None:
     servers = led(*THREE, configuration=Configuration(voters=("a", "b"), learners=("c",)))
 
     servers["a"].change([RemoveMember("b")], servers.now)
@@ -278,7 +278,7 @@ def test_a_leader_that_is_being_removed_counts_only_in_the_old_half() -> None:
     assert servers["a"].commit_index == before
 
 
-def test_a_removed_member_that_refuses_entries_is_told_nothing() -> None:
+def test_a_removed_member_that_rejects_entries_is_not_notified() -> None:
     servers = led()
     servers.slow.add("c")
     servers["a"].change([RemoveMember("c")], servers.now)

@@ -42,7 +42,7 @@ def test_nothing_is_acknowledged_before_it_is_durable() -> None:
     assert acknowledged(drain(server)) == [3]
 
 
-def test_a_vote_request_leaves_only_when_term_vote_and_log_are_durable() -> None:
+def test_a_vote_request_is_sent_only_when_term_vote_and_log_are_durable() -> None:
     """A candidate that crashes could else be elected without what its voters relied on."""
     server = machine("a", config=PLAIN)
     server.receive(append(1, prev=(1, 1), term=1), 0.0)
@@ -70,7 +70,7 @@ def test_a_pre_vote_request_needs_no_disk() -> None:
     assert [message.to for message in of(RequestPreVote, sent(drain(server)))] == ["b", "c"]
 
 
-def test_the_own_vote_counts_only_when_it_is_durable() -> None:
+def test_a_candidates_own_vote_counts_only_when_durable() -> None:
     server = machine("a", "a", config=PLAIN)
     server.campaign(0.0)
     assert server.role is Role.CANDIDATE
@@ -81,7 +81,7 @@ def test_the_own_vote_counts_only_when_it_is_durable() -> None:
     assert server.status().role is Role.LEADER
 
 
-def test_a_leaders_entries_leave_at_once_but_its_own_log_counts_when_durable() -> None:
+def test_a_leader_sends_entries_immediately_but_counts_its_log_only_when_durable() -> None:
     server = machine("a", "a", "b", config=PLAIN)
     server.campaign(0.0)
     persist_all(server)
@@ -102,7 +102,7 @@ def test_a_leaders_entries_leave_at_once_but_its_own_log_counts_when_durable() -
     assert server.commit_index == 3
 
 
-def test_what_is_committed_is_handed_out_only_when_it_is_durable_here() -> None:
+def test_committed_entries_are_delivered_only_when_locally_durable() -> None:
     server = machine("a", config=PLAIN)
     server.receive(append(1, prev=(1, 1), term=1, commit=2), 0.0)
     early = drain(server)
@@ -123,7 +123,7 @@ def test_answers_to_heartbeats_need_no_disk() -> None:
     assert HeartbeatResponse("b", "a", 1, 4) in sent(drain(server))
 
 
-def test_answers_to_pre_votes_wait_for_the_term_that_they_tell() -> None:
+def test_a_pre_vote_response_waits_until_the_term_is_durable() -> None:
     server = machine("a", config=PLAIN)
     server.receive(Heartbeat("a", "b", 5), 0.0)
     server.forget_leader(0.0)
@@ -136,7 +136,7 @@ def test_answers_to_pre_votes_wait_for_the_term_that_they_tell() -> None:
     assert [m.granted for m in of(RequestPreVoteResponse, sent(drain(server)))] == [True]
 
 
-def test_all_between_two_polls_is_one_write_and_one_acknowledgement() -> None:
+def test_inputs_between_two_polls_cause_one_write_and_one_acknowledgement() -> None:
     server = machine("a", config=PLAIN)
     for index in range(1, 9):
         server.receive(append(1, prev=(index, 1), term=1), 0.0)
@@ -149,7 +149,7 @@ def test_all_between_two_polls_is_one_write_and_one_acknowledgement() -> None:
     assert acknowledged(drain(server)) == [9]
 
 
-def test_several_writes_are_reported_by_the_last() -> None:
+def test_acknowledging_the_last_write_covers_earlier_writes() -> None:
     server = machine("a", config=PLAIN)
     for index in range(1, 4):
         server.receive(append(1, prev=(index, 1), term=1), 0.0)
@@ -174,7 +174,7 @@ def test_each_completed_write_releases_its_waiting_outputs() -> None:
     assert found == [[2], [3], [4]]
 
 
-def test_a_write_of_what_was_truncated_since_does_not_count() -> None:
+def test_a_write_of_entries_that_were_since_truncated_does_not_count() -> None:
     """The entry of index 2 and term 2 is written, overwritten and comes again: ABA."""
     server = machine("a", config=PLAIN)
     server.receive(append(2, prev=(1, 1), term=2), 0.0)
@@ -225,7 +225,7 @@ def test_a_truncation_before_the_poll_writes_only_the_remaining_entries() -> Non
     assert [(entry.term, entry.index) for entry in persist.entries] == [(4, 2)]
 
 
-def test_what_was_truncated_since_is_not_acknowledged() -> None:
+def test_truncated_entries_are_not_acknowledged() -> None:
     server = machine("a", config=PLAIN)
     server.receive(append(2, 2, 2, prev=(1, 1), term=2), 0.0)
     drain(server)
@@ -238,7 +238,7 @@ def test_what_was_truncated_since_is_not_acknowledged() -> None:
 
 
 @pytest.mark.parametrize(("prev", "term"), [(7, 1), (2, 0)])
-def test_a_refusal_between_two_acknowledgements_keeps_them_apart(prev: int, term: int) -> None:
+def test_acknowledgements_are_not_merged_across_a_rejection(prev: int, term: int) -> None:
     server = machine("a", config=PLAIN)
     server.receive(append(1, prev=(1, 1), term=1), 0.0)
     server.receive(AppendEntries("a", "b", 1, prev, term), 0.0)
@@ -253,7 +253,7 @@ def test_a_refusal_between_two_acknowledgements_keeps_them_apart(prev: int, term
     ]
 
 
-def test_a_late_message_takes_nothing_back_that_is_to_be_acknowledged() -> None:
+def test_a_late_message_does_not_lower_a_pending_acknowledgement() -> None:
     server = machine("a", config=PLAIN)
     server.receive(append(1, 1, prev=(1, 1), term=1), 0.0)
     server.receive(append(1, prev=(1, 1), term=1), 0.0)
@@ -306,7 +306,7 @@ def test_messages_that_wait_for_a_disk_are_bounded() -> None:
     assert server.stats.gated_dropped == 1001 - 64
 
 
-def test_the_own_vote_waits_however_much_does() -> None:
+def test_a_candidates_own_vote_is_exempt_from_the_limit_on_waiting_messages() -> None:
     server = machine("a", "a", "b", config=Config(check_quorum=False, gated_messages_max=64))
     server.receive(Heartbeat("a", "b", 2), 0.0)
     drain(server)
@@ -354,7 +354,7 @@ def test_durable_entries_are_acknowledged_immediately() -> None:
     assert acknowledged(drain(server)) == [2]
 
 
-def test_a_vote_in_a_term_that_is_known_already_is_durable_before_it_is_told() -> None:
+def test_a_vote_in_the_current_term_is_durable_before_the_response_is_sent() -> None:
     """Only the vote is new: a server that forgot it could vote for another in the same term."""
     server = machine("a", term=5, config=PLAIN)
     server.receive(RequestVote("a", "b", 5, 9, 5), 0.0)

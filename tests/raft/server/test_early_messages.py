@@ -31,7 +31,7 @@ def answers(server: Raft, now: float = 0.0) -> list[tuple[bool, int]]:
     return [(message.rejected, message.index) for message in found]
 
 
-def test_entries_that_come_early_are_appended_once_those_before_them_are_here() -> None:
+def test_out_of_order_entries_are_appended_once_the_gap_is_filled() -> None:
     server = follower()
 
     for first in (5, 4):
@@ -96,7 +96,7 @@ def test_a_new_leader_learns_immediately_where_the_logs_match() -> None:
     [PLAIN, Config(inflight_size_max=9, append_size_max=9)],
     ids=["messages", "bytes"],
 )
-def test_no_more_is_kept_than_a_leader_may_have_in_flight(config: Config) -> None:
+def test_buffered_early_messages_are_bounded_by_the_inflight_limit(config: Config) -> None:
     server = follower(config)
 
     for first in (4, 5, 6, 6, 7):
@@ -150,7 +150,7 @@ def test_a_transferee_waits_for_entries_that_were_overtaken() -> None:
     assert (request.last_index, request.transfer) == (4, True)
 
 
-def test_a_log_takes_as_many_messages_whether_they_overtake_each_other_or_not(seed: int) -> None:
+def test_reordering_does_not_change_the_number_of_messages_needed(seed: int) -> None:
     def messages(*, fifo: bool) -> int:
         """Return how many messages with entries a follower needs that was away."""
         sent_to: list[str] = []

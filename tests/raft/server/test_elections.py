@@ -50,7 +50,7 @@ FIVE = ("a", "b", "c", "d", "e")
 # --- roles
 
 
-def test_a_new_term_begins_with_a_new_time_to_wait() -> None:
+def test_a_new_term_resets_the_election_timeout() -> None:
     """Even if the candidate with that term gets no vote, as in etcd-io/raft becomeFollower."""
     server = machine("a", terms=[1, 1], config=PLAIN)
     before = server.next_timeout()
@@ -238,7 +238,7 @@ def test_a_majority_of_refusals_ends_the_campaign_in_the_same_term() -> None:
     assert of(ElectionFailed, drain(server)) == [ElectionFailed(2, True, refusals)]
 
 
-def test_asking_in_advance_binds_nobody() -> None:
+def test_granting_a_pre_vote_changes_neither_term_nor_vote() -> None:
     server = machine("a")
 
     server.receive(RequestPreVote("a", "b", 9, 1, 1), 0.0)
@@ -247,7 +247,7 @@ def test_asking_in_advance_binds_nobody() -> None:
     assert (server.term, server.voted_for) == (1, None)
 
 
-def test_a_pre_vote_is_granted_in_a_later_term_whoever_had_our_vote() -> None:
+def test_a_pre_vote_for_a_later_term_is_granted_regardless_of_the_current_vote() -> None:
     server = machine("a", vote="c")
 
     server.receive(RequestPreVote("a", "b", 2, 1, 1), 0.0)
@@ -255,7 +255,7 @@ def test_a_pre_vote_is_granted_in_a_later_term_whoever_had_our_vote() -> None:
     assert answer(sent(persist_all(server))) == (2, True, Refusal.NONE)
 
 
-def test_a_pre_candidate_of_an_earlier_term_learns_ours() -> None:
+def test_a_pre_candidate_of_an_earlier_term_learns_the_current_term() -> None:
     """Otherwise a lower term with a longer log and a higher term with a shorter log deadlock."""
     server = machine("a", term=5)
 
@@ -294,7 +294,7 @@ def test_a_late_pre_vote_does_not_count_in_the_election() -> None:
     assert server.role is Role.CANDIDATE
 
 
-def test_the_first_answer_of_each_voter_counts() -> None:
+def test_only_the_first_response_of_each_voter_counts() -> None:
     server = machine("a", *FIVE, config=PLAIN)
     server.campaign(0.0)
     persist_all(server)
@@ -396,7 +396,7 @@ def test_a_leader_does_not_campaign() -> None:
         servers["a"].campaign(servers.now)
 
 
-def test_nobody_campaigns_by_a_configuration_that_is_known_to_be_replaced() -> None:
+def test_a_server_does_not_campaign_with_a_superseded_configuration() -> None:
     """Majorities of the old and the new configuration may not overlap (etcd issue 12133)."""
     server = machine("a")
     new = Entry(1, 2, b"", EntryKind.CONFIGURATION, Configuration(voters=FIVE))
@@ -435,7 +435,7 @@ def prioritised(own: int, **options: object) -> list[Message]:
     return sent(persist_all(server))
 
 
-def test_one_of_a_lower_priority_is_refused_unless_its_log_is_longer() -> None:
+def test_a_lower_priority_candidate_is_rejected_unless_its_log_is_longer() -> None:
     assert answer(prioritised(4, terms=[1])) == (2, False, Refusal.PRIORITY)
     assert answer(prioritised(3, terms=[1])) == (2, True, Refusal.NONE)
     assert answer(prioritised(4)) == (2, True, Refusal.NONE)

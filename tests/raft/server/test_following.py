@@ -59,7 +59,7 @@ NOBODY_VOTES = Entries.of(
         AppendEntries("a", "b", 2, 1, 1, NOBODY_VOTES),
     ],
 )
-def test_entries_that_no_leader_can_have_are_rejected(unsound: AppendEntries) -> None:
+def test_entries_that_no_leader_could_have_sent_are_rejected(unsound: AppendEntries) -> None:
     server = machine("a")
 
     server.receive(unsound, 0.0)
@@ -71,7 +71,7 @@ def test_entries_that_no_leader_can_have_are_rejected(unsound: AppendEntries) ->
 @pytest.mark.parametrize(
     "config", [Config(uncommitted_size_max=6), Config(uncommitted_entries_max=6)]
 )
-def test_a_follower_takes_no_more_than_its_disk_can_follow(config: Config) -> None:
+def test_a_follower_rejects_entries_when_its_disk_falls_behind(config: Config) -> None:
     server = machine("a", config=config)
     for index in (1, 3, 5):
         server.receive(AppendEntries("a", "b", 1, index, 1, entries(1, 1, first=index + 1)), 1.0)
@@ -142,7 +142,7 @@ def test_a_heartbeat_advances_the_commit_index() -> None:
     assert server.commit_index == 2
 
 
-def test_each_heartbeat_of_the_leader_puts_off_the_campaign() -> None:
+def test_each_heartbeat_resets_the_election_timeout() -> None:
     server = machine("a")
     server.receive(Heartbeat("a", "b", 1), 1.0)
     due = server.next_timeout() or 0.0

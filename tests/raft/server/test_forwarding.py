@@ -48,7 +48,7 @@ def test_forwarding_has_to_be_switched_on() -> None:
     assert (refused.value.reason, refused.value.leader) == (Drop.FORWARDING_OFF, "a")
 
 
-def test_only_so_many_wait() -> None:
+def test_pending_forwarded_proposals_are_limited() -> None:
     servers = led(config=Config(forwarding=True, forwarded_max=1))
     servers["b"].forward([b"x"], servers.now)
 
@@ -77,7 +77,7 @@ def test_a_proposal_that_the_leader_rejects_is_dropped_with_the_reason(
     assert finished == ForwardFinished(request, Outcome.DROPPED, None, reason, "a")
 
 
-def test_a_server_that_is_not_the_leader_says_so() -> None:
+def test_a_non_leader_rejects_a_forwarded_proposal() -> None:
     servers = led()
 
     servers["b"].receive(Propose("b", "c", 0, 7, (b"x",)), servers.now)
@@ -102,7 +102,7 @@ def test_a_request_that_is_not_answered_expires() -> None:
     assert finished == ForwardFinished(request, Outcome.EXPIRED, None, None, "a")
 
 
-def test_answers_that_come_twice_or_from_others_change_nothing() -> None:
+def test_duplicate_responses_and_responses_from_other_servers_are_ignored() -> None:
     servers = led()
     request = servers["b"].forward([b"x"], servers.now)
     servers["b"].receive(ProposeResponse("b", "c", 2, request, 2, 9), servers.now)

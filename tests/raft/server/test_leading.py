@@ -21,7 +21,7 @@ from raft.messages import (
 from tests.raft.vocabulary import THREE, drain, led, of, sent, voters
 
 
-def test_a_heartbeat_tells_only_what_its_receiver_has() -> None:
+def test_a_heartbeats_commit_index_is_capped_at_the_followers_match_index() -> None:
     servers = led()
     servers.isolate("c")
     servers["a"].propose(b"x", servers.now)
@@ -35,7 +35,7 @@ def test_a_heartbeat_tells_only_what_its_receiver_has() -> None:
     assert {m.to: (m.commit, m.match) for m in messages} == {"b": (3, 3), "c": (2, 2)}
 
 
-def test_answers_of_non_members_and_to_rounds_never_begun_are_rejected() -> None:
+def test_responses_from_non_members_or_to_unknown_rounds_are_rejected() -> None:
     servers = led()
 
     servers["a"].receive(HeartbeatResponse("a", "x", 2, 1), servers.now)

@@ -68,7 +68,7 @@ def test_a_lease_ends_before_anyone_else_can_lead() -> None:
     assert len(of(ReadReady, servers.events["a"])) == 1
 
 
-def test_a_lease_is_measured_from_the_sending_of_what_a_quorum_answered() -> None:
+def test_a_lease_starts_when_the_heartbeat_that_a_quorum_acknowledged_was_sent() -> None:
     server = machine("a", config=LEASES)
     server.campaign(5.0)
     server.receive(RequestPreVoteResponse("a", "b", 2, True), 5.0)
@@ -87,7 +87,7 @@ def test_a_lease_is_measured_from_the_sending_of_what_a_quorum_answered() -> Non
     assert first != second
 
 
-def test_without_a_lease_the_read_goes_the_long_way() -> None:
+def test_without_a_lease_a_read_falls_back_to_read_index() -> None:
     servers = led(config=LEASES)
     servers["a"].transfer("b", servers.now)
     read = servers["a"].read(servers.now, lease=True)
@@ -156,7 +156,7 @@ def test_a_lease_is_not_used_before_an_entry_of_the_term_is_committed() -> None:
     assert of(ReadReady, drain(servers["a"])) == []
 
 
-def test_a_server_alone_always_has_a_lease() -> None:
+def test_a_single_server_always_has_a_lease() -> None:
     servers = Servers("a", config=LEASES)
     servers.advance(1.0)
     servers.elect("a")

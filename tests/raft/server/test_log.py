@@ -102,7 +102,7 @@ def test_a_configuration_counts_in_limits() -> None:
         ([2, 2, 4], 2, 3),
     ],
 )
-def test_the_first_that_is_missing_or_conflicts_is_found(
+def test_the_first_missing_or_conflicting_entry_is_found(
     sent: list[int], first: int, missing: int
 ) -> None:
     made = log(1, 2, 3)

@@ -24,7 +24,7 @@ PLAIN = Config(pre_vote=False, check_quorum=False)
 FIVE = ("a", "b", "c", "d", "e")
 
 
-def test_what_the_next_leader_removes_may_be_committed_by_the_one_after_it() -> None:
+def test_an_entry_that_the_next_leader_removes_may_be_committed_by_a_later_leader() -> None:
     servers = Servers(*FIVE, config=PLAIN)
     servers.elect("a")
     # Only c gets the command of a.

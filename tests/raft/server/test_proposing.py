@@ -101,7 +101,7 @@ def test_a_full_backlog_leaves_room_for_a_change() -> None:
     assert servers["a"].configuration_index == log_id.index
 
 
-def test_a_leader_takes_no_more_than_its_own_disk_can_follow() -> None:
+def test_a_leader_drops_proposals_when_its_disk_falls_behind() -> None:
     servers = led(config=Config(uncommitted_size_max=10))
     servers.slow.add("a")
     for _ in range(2):

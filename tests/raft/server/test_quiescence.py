@@ -40,7 +40,7 @@ def test_a_sleeping_group_has_no_timers_and_sends_nothing() -> None:
     assert servers["a"].quiesce(servers.now)
 
 
-def test_a_leader_that_cannot_reach_a_follower_sleeps_on_and_says_so() -> None:
+def test_a_sleeping_leader_reports_an_unreachable_follower_and_stays_asleep() -> None:
     servers = asleep()
 
     servers["a"].unreachable("b", servers.now)

@@ -43,7 +43,7 @@ def test_a_read_shows_everything_that_was_committed_before(name: str) -> None:
         assert servers.applied[name][-1] == (log_id.index, b"%d" % number)
 
 
-def test_a_read_without_a_quorum_waits_and_fails_in_the_end() -> None:
+def test_a_read_without_a_quorum_waits_and_eventually_fails() -> None:
     servers = led()
     servers.isolate("a")
     read = servers["a"].read(servers.now)
@@ -57,7 +57,7 @@ def test_a_read_without_a_quorum_waits_and_fails_in_the_end() -> None:
 
 
 @pytest.mark.parametrize("committed", [False, True])
-def test_a_read_that_expires_takes_no_other_with_it(committed: bool) -> None:
+def test_an_expired_read_does_not_fail_other_reads(committed: bool) -> None:
     """Both wait for a quorum, or before that until an entry of the leader's term is committed."""
     server = machine("a", config=Config(pre_vote=False, check_quorum=False, read_timeout=2.0))
     server.campaign(0.0)
@@ -80,7 +80,7 @@ def test_a_read_that_expires_takes_no_other_with_it(committed: bool) -> None:
     assert [ready.read for ready in of(ReadReady, persist_all(server, 2.0))] == [second]
 
 
-def test_only_an_answer_to_a_round_that_began_after_the_read_confirms_it() -> None:
+def test_only_a_heartbeat_round_that_began_after_a_read_confirms_the_read() -> None:
     servers = led()
     servers.now += 0.1
     servers["a"].handle_timeout(servers.now)
@@ -182,7 +182,7 @@ def test_a_request_from_a_follower_that_lost_entries_does_not_confirm_the_leader
     assert responses_to_read(servers, "b") == {Heartbeat}
 
 
-def test_a_learners_answer_confirms_nothing() -> None:
+def test_a_learners_response_does_not_confirm_a_read() -> None:
     configuration = Configuration(voters=("a", "b", "c"), learners=("d",))
     servers = led("a", "b", "c", "d", configuration=configuration)
     for name in ("b", "c"):
@@ -197,7 +197,7 @@ def test_a_learners_answer_confirms_nothing() -> None:
 # --- the first entry of the term
 
 
-def test_a_new_leader_answers_when_it_has_committed_an_entry_of_its_term() -> None:
+def test_a_new_leader_serves_reads_after_committing_an_entry_of_its_term() -> None:
     servers = Servers(*THREE)
     servers["a"].campaign(servers.now)
     servers.deliver(keep=lambda m: not isinstance(m, AppendEntriesResponse))
@@ -212,7 +212,7 @@ def test_a_new_leader_answers_when_it_has_committed_an_entry_of_its_term() -> No
     assert servers.event("b", ReadReady) == ReadReady(remote, 2)
 
 
-def test_a_server_alone_does_not_know_what_it_committed_before_its_term_begins() -> None:
+def test_a_single_server_serves_reads_only_after_committing_an_entry_of_its_term() -> None:
     """Its commit index need not have been durable (etcd raft pull 105)."""
     server = machine("a", "a", terms=[1], commit=1)
     server.campaign(0.0)
@@ -229,7 +229,7 @@ def test_a_server_alone_does_not_know_what_it_committed_before_its_term_begins()
     assert outputs[1] == ReadReady(read, 3)
 
 
-def test_a_removed_leader_whose_configuration_has_one_other_voter_answers_nothing() -> None:
+def test_a_removed_leader_serves_no_reads_when_one_other_voter_remains() -> None:
     servers = led("a", "b")
     servers["a"].change([RemoveMember("a")], servers.now)
     servers.deliver()
@@ -246,7 +246,7 @@ def test_a_removed_leader_whose_configuration_has_one_other_voter_answers_nothin
 # --- changes of the leader, lost messages
 
 
-def test_reads_that_wait_are_asked_of_the_next_leader() -> None:
+def test_pending_reads_are_sent_to_the_next_leader() -> None:
     servers = led(config=Config(pre_vote=False, check_quorum=False))
     servers.isolate("a")
     own, other = servers["a"].read(servers.now), servers["b"].read(servers.now)
@@ -261,7 +261,7 @@ def test_reads_that_wait_are_asked_of_the_next_leader() -> None:
     assert [ready.read for ready in of(ReadReady, servers.events["b"])] == [other]
 
 
-def test_a_leader_that_is_deposed_before_it_could_answer_asks_the_next() -> None:
+def test_a_deposed_leader_sends_its_pending_reads_to_the_next_leader() -> None:
     server = machine("a", config=Config(pre_vote=False, check_quorum=False))
     server.campaign(0.0)
     persist_all(server)
@@ -297,7 +297,7 @@ def test_a_read_begun_without_a_leader_waits_for_one() -> None:
 
 
 @pytest.mark.parametrize("lost", [ReadIndex, ReadIndexResponse])
-def test_a_question_or_answer_that_was_lost_is_asked_again(lost: type[Message]) -> None:
+def test_a_read_request_is_repeated_if_the_request_or_response_is_lost(lost: type[Message]) -> None:
     servers = led()
     read = servers["b"].read(servers.now)
     servers.deliver(keep=lambda m: not isinstance(m, lost))
@@ -308,7 +308,7 @@ def test_a_question_or_answer_that_was_lost_is_asked_again(lost: type[Message]) 
     assert [ready.read for ready in of(ReadReady, servers.events["b"])] == [read]
 
 
-def test_a_refused_read_is_asked_again_with_the_next_heartbeat() -> None:
+def test_a_rejected_read_is_retried_with_the_next_heartbeat() -> None:
     servers = led(configs={"a": Config(reads_max=1)})
     servers["a"].receive(ReadIndex("a", "c", 0, 1), servers.now)
     read = servers["b"].read(servers.now)
@@ -324,7 +324,7 @@ def test_a_refused_read_is_asked_again_with_the_next_heartbeat() -> None:
     assert [ready.read for ready in of(ReadReady, servers.events["b"])] == [read]
 
 
-def test_a_follower_refuses_others_reads() -> None:
+def test_a_follower_rejects_read_requests_from_other_servers() -> None:
     servers = led()
 
     servers["b"].receive(ReadIndex("b", "c", 0, 5), servers.now)
@@ -366,7 +366,7 @@ def test_a_response_to_a_request_from_before_a_restart_confirms_nothing() -> Non
     assert [ready.read for ready in of(ReadReady, servers.events["b"])] == [read]
 
 
-def test_a_read_waits_until_what_it_depends_on_is_applied() -> None:
+def test_a_read_waits_until_its_read_index_is_applied() -> None:
     servers = led()
     servers.slow.add("b")
     log_id = servers["a"].propose(b"x", servers.now)
@@ -383,7 +383,7 @@ def test_a_read_waits_until_what_it_depends_on_is_applied() -> None:
     assert kinds == ["EntriesCommitted", "ReadReady"]
 
 
-def test_a_read_that_expires_takes_none_with_it_whose_index_is_not_applied() -> None:
+def test_an_expired_read_does_not_fail_reads_that_wait_for_their_index() -> None:
     server = machine("a", terms=[1], config=Config(check_quorum=False, read_timeout=2.0))
     server.receive(Heartbeat("a", "b", 1), 0.0)
     reads = []
@@ -440,7 +440,7 @@ def test_too_many_reads_are_refused() -> None:
 
 
 @pytest.mark.parametrize("committed", [False, True])
-def test_a_leader_refuses_more_of_others_reads_than_it_may_remember(committed: bool) -> None:
+def test_a_leader_limits_pending_read_requests_from_other_servers(committed: bool) -> None:
     server = machine("a", config=Config(pre_vote=False, check_quorum=False, reads_max=2))
     server.campaign(0.0)
     persist_all(server)
@@ -470,7 +470,7 @@ def test_a_leaders_read_that_expired_gets_no_late_answer() -> None:
     assert of(ReadReady, servers.events["a"]) == []
 
 
-def test_a_question_about_reads_that_expired_is_not_asked_again() -> None:
+def test_a_request_for_expired_reads_is_not_repeated() -> None:
     server = machine("a", config=Config(read_timeout=0.2))
     server.receive(Heartbeat("a", "b", 1), 0.0)
     server.read(0.0)
@@ -496,7 +496,7 @@ def test_a_read_request_without_pending_reads_is_not_sent() -> None:
 
 
 @pytest.mark.parametrize("joins", [False, True])
-def test_a_question_that_was_not_asked_is_not_answered(joins: bool) -> None:
+def test_a_response_to_an_unsent_read_request_is_ignored(joins: bool) -> None:
     server = machine("a")
     server.receive(Heartbeat("a", "b", 1), 0.0)
     server.read(0.0)
@@ -523,7 +523,7 @@ def test_a_read_does_not_join_others_that_have_expired() -> None:
     assert [ready.read for ready in of(ReadReady, drain(server))] == [read]
 
 
-def test_a_read_joins_those_of_which_only_some_have_expired() -> None:
+def test_a_read_joins_a_batch_that_has_only_partly_expired() -> None:
     server = machine("a")
     server.receive(Heartbeat("a", "b", 1), 0.0)
     server.read(0.0)
@@ -538,7 +538,7 @@ def test_a_read_joins_those_of_which_only_some_have_expired() -> None:
     assert [ready.read for ready in of(ReadReady, drain(server))] == reads
 
 
-def test_a_question_that_was_refused_is_asked_again_and_not_answered() -> None:
+def test_a_rejected_read_request_completes_no_read_and_is_repeated() -> None:
     server = machine("a")
     server.receive(Heartbeat("a", "b", 1), 0.0)
     server.read(0.0)
@@ -567,7 +567,7 @@ def test_a_group_does_not_sleep_while_a_followers_read_waits(committed: bool) ->
 
 
 @pytest.mark.parametrize("committed", [False, True])
-def test_a_followers_question_outlives_the_leaders_own_reads(committed: bool) -> None:
+def test_a_followers_read_request_outlives_the_leaders_own_reads(committed: bool) -> None:
     config = Config(check_quorum=False, read_timeout=0.5)
     servers = Servers(*THREE, config=config)
     servers["a"].campaign(servers.now)
@@ -591,7 +591,7 @@ def test_a_followers_question_outlives_the_leaders_own_reads(committed: bool) ->
     assert [answer.request for answer in of(ReadIndexResponse, answers)] == [7]
 
 
-def test_rounds_that_nobody_answers_are_forgotten_in_the_end() -> None:
+def test_unacknowledged_heartbeat_rounds_are_eventually_discarded() -> None:
     servers = led(config=Config(check_quorum=False, pre_vote=False))
     servers.isolate("a")
     servers.advance(60.0)
@@ -621,7 +621,7 @@ def test_a_response_to_an_expired_read_is_ignored(index: int) -> None:
     server.check_invariants()
 
 
-def test_a_question_whose_reads_have_all_expired_is_not_asked_again() -> None:
+def test_a_request_whose_reads_have_all_expired_is_not_repeated() -> None:
     server = machine("a")
     server.receive(Heartbeat("a", "b", 1), 0.0)
     server.read(0.0)

@@ -83,7 +83,7 @@ def test_a_probes_answer_begins_replication() -> None:
     assert batches(to("b", server)) == [(3, 3)]
 
 
-def test_an_answered_heartbeat_lets_the_next_probe_go() -> None:
+def test_a_heartbeat_response_allows_the_next_probe() -> None:
     server = leader(answered=False)
 
     server.receive(HeartbeatResponse("a", "c", 2, 0), 0.0)
@@ -164,7 +164,7 @@ def test_entries_follow_each_other_without_waiting() -> None:
         ({"append_size_max": 20, "inflight_size_max": 40}, [(3, 4), (5, 6)]),
     ],
 )
-def test_messages_and_what_is_under_way_are_limited(
+def test_message_size_and_messages_in_flight_are_limited(
     limits: dict[str, int], expected: list[tuple[int, int]]
 ) -> None:
     config = Config(pre_vote=False, check_quorum=False, **limits)  # type: ignore[arg-type]
@@ -186,7 +186,7 @@ def full_window() -> Raft:
     return server
 
 
-def test_an_answer_frees_its_place_in_the_window() -> None:
+def test_a_response_frees_a_slot_in_the_inflight_window() -> None:
     server = full_window()
     accept(server, 2)
     assert batches(to("b", server)) == []
@@ -222,7 +222,7 @@ def test_a_full_window_after_a_compaction_ends_in_a_snapshot(compacted: int) -> 
     assert [type(message) for message in to("b", server)] == [InstallSnapshot]
 
 
-def test_what_may_be_lost_is_found_out_by_a_message_without_entries() -> None:
+def test_an_empty_append_detects_lost_entries() -> None:
     server = leader()
     server.propose(b"lost", 0.0)
     drain(server)
@@ -354,7 +354,7 @@ def test_commit_updates_travel_with_entries_if_there_are_any() -> None:
 
 
 @pytest.mark.parametrize(("name", "lost"), [("b", False), ("b", True), ("c", True)])
-def test_a_heartbeat_holds_nothing_up_that_is_due_too(name: str, lost: bool) -> None:
+def test_a_heartbeat_does_not_delay_other_due_messages(name: str, lost: bool) -> None:
     server = leader()
     server.propose(b"x", 0.0)
     if lost:
@@ -460,7 +460,7 @@ def test_a_follower_is_not_sent_entries_while_it_gets_a_snapshot() -> None:
 @pytest.mark.parametrize(
     ("kept", "snapshots", "entries"), [(0, [6], []), (100, [], [(5, 6)])], ids=["none", "some"]
 )
-def test_what_follows_a_snapshot_under_way_is_kept_within_a_bound(
+def test_entries_after_a_snapshot_in_flight_are_retained_up_to_a_limit(
     kept: int, snapshots: list[int], entries: list[tuple[int, int]]
 ) -> None:
     """Else steady writes have it followed by the next, and so on (hashicorp/raft issue 212)."""

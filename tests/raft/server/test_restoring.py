@@ -134,7 +134,7 @@ def test_entries_that_end_with_the_snapshot_serve_slow_followers_too() -> None:
     assert (server.first_index, server.last_index) == (4, 5)
 
 
-def test_no_entries_may_begin_anywhere() -> None:
+def test_an_empty_stored_log_may_start_at_any_index() -> None:
     nothing = Stored(entries=Entries(9, (), ()))
 
     server = Raft("a", Config(), rng=random.Random(1), now=0.0, stored=nothing)
@@ -195,7 +195,7 @@ def test_a_log_that_lost_its_tail_is_reported(commit: int, applied: int) -> None
     assert server.commit_index == 2
 
 
-def test_a_server_that_may_not_vote_and_lost_more_still_may_not() -> None:
+def test_a_server_barred_from_voting_stays_barred_after_a_further_loss() -> None:
     stored = Stored(hard_state=HardState(1, None, 5, regressed=True), entries=entries(1, 1))
 
     server = Raft("a", Config(), rng=random.Random(1), now=0.0, stored=stored)

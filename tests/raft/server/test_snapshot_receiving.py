@@ -163,7 +163,7 @@ def test_a_snapshot_of_no_term_is_not_taken() -> None:
     assert server.stats.rejected == {"unsound snapshot": 1}
 
 
-def test_a_part_outlives_entries_that_it_does_not_cover() -> None:
+def test_a_partial_snapshot_outlives_entries_that_it_does_not_cover() -> None:
     server = machine("a", term=3)
     give(server, chunk(0, 10))
     server.receive(AppendEntries("a", "b", 3, 1, 1, entries(3, first=2), 2), 0.0)
@@ -175,7 +175,7 @@ def test_a_part_outlives_entries_that_it_does_not_cover() -> None:
     assert of(SnapshotInstalled, persist_all(server)) != []
 
 
-def test_a_part_that_entries_have_overtaken_is_not_kept() -> None:
+def test_a_partial_snapshot_that_entries_have_overtaken_is_dropped() -> None:
     server = machine("a", term=3)
     large = chunk(0, 0, size=10**6, chunk=bytes(10**5))
     give(server, large)
@@ -195,7 +195,7 @@ def test_an_empty_snapshot_is_one_chunk() -> None:
     assert of(SnapshotInstalled, persist_all(server)) != []
 
 
-def test_a_chunk_is_answered_with_what_is_here_without_a_gap() -> None:
+def test_a_chunk_response_reports_the_contiguous_bytes_received() -> None:
     server = machine("a")
 
     assert give(server, chunk(5, 2)) == [(0, False)]
@@ -206,7 +206,7 @@ def test_a_chunk_is_answered_with_what_is_here_without_a_gap() -> None:
     assert give(server, chunk(10, 1)) == [(12, False)]
 
 
-def test_a_chunk_that_came_early_and_was_cut_otherwise_is_dropped() -> None:
+def test_an_early_chunk_with_different_boundaries_is_dropped() -> None:
     server = machine("a")
     give(server, chunk(4, 4))
 
@@ -280,7 +280,7 @@ def test_a_crash_in_the_middle_starts_over() -> None:
         chunk(0, 5, configuration_index=-1),
     ],
 )
-def test_a_snapshot_that_can_not_be_one_is_refused(unsound: InstallSnapshot) -> None:
+def test_an_invalid_snapshot_is_rejected(unsound: InstallSnapshot) -> None:
     server = machine("a")
 
     assert give(server, unsound) == [(0, True)]
@@ -296,7 +296,7 @@ def test_a_damaged_snapshot_is_refused_and_starts_over() -> None:
     assert give(server, chunk(0, 10)) == [(10, False)]
 
 
-def test_a_snapshot_of_what_is_committed_here_is_not_needed() -> None:
+def test_a_snapshot_of_locally_committed_entries_is_not_installed() -> None:
     server = machine("a", terms=[1] * 9, commit=10, term=3)
 
     server.receive(chunk(0, 5), 0.0)
@@ -306,7 +306,7 @@ def test_a_snapshot_of_what_is_committed_here_is_not_needed() -> None:
     assert server.last_index == 10
 
 
-def test_a_snapshot_of_what_the_log_has_only_commits_it() -> None:
+def test_a_snapshot_that_matches_the_log_only_advances_the_commit_index() -> None:
     server = machine("a", terms=[3] * 9, term=3)
 
     server.receive(chunk(0, 5), 0.0)
@@ -393,7 +393,7 @@ def test_snapshots_on_their_way_to_disk_are_bounded() -> None:
     assert server.stats.rejected == {"disk behind": 2}
 
 
-def test_a_part_that_is_no_longer_needed_is_dropped() -> None:
+def test_an_obsolete_partial_snapshot_is_dropped() -> None:
     server = machine("a", term=3)
     give(server, chunk(0, 10))
     server.receive(AppendEntries("a", "b", 3, 1, 1, entries(*[3] * 8, first=2), 5), 0.0)

@@ -96,7 +96,7 @@ def test_a_receiver_that_crashed_starts_over() -> None:
     assert offsets(state) == [0]
 
 
-def test_silence_has_it_sent_again() -> None:
+def test_a_chunk_is_sent_again_if_no_response_arrives() -> None:
     state = sending()
     offsets(state)
     state.acknowledged(10, 1.0)

@@ -35,7 +35,7 @@ PLAIN = Config(pre_vote=False, check_quorum=False)
 FIVE = ("a", "b", "c", "d", "e")
 
 
-def test_a_server_that_hears_a_leader_refuses_others_and_says_why() -> None:
+def test_a_server_with_a_live_leader_rejects_other_candidates_with_a_reason() -> None:
     server = machine("a", *FIVE)
     server.receive(Heartbeat("a", "b", 1), 5.0)
     drain(server)
@@ -50,7 +50,7 @@ def test_a_server_that_hears_a_leader_refuses_others_and_says_why() -> None:
     assert answer(sent(persist_all(server))) == (2, True, Refusal.NONE)
 
 
-def test_the_leader_itself_is_no_rival_of_the_leader() -> None:
+def test_a_pre_vote_request_from_the_current_leader_is_granted() -> None:
     server = machine("a")
     server.receive(Heartbeat("a", "b", 1), 5.0)
 
@@ -59,7 +59,7 @@ def test_the_leader_itself_is_no_rival_of_the_leader() -> None:
     assert answer(sent(persist_all(server))) == (2, True, Refusal.NONE)
 
 
-def test_a_candidate_that_the_leader_sent_gets_a_vote_at_once() -> None:
+def test_a_transferee_gets_a_vote_immediately() -> None:
     server = machine("a")
     server.receive(Heartbeat("a", "b", 1), 5.0)
 
@@ -96,7 +96,7 @@ def test_a_minority_that_follows_a_leader_without_a_quorum_blocks_no_election(
     assert servers["b"].leader in ("b", "c", "d")
 
 
-def test_a_leader_that_hears_its_quorum_sticks_to_itself() -> None:
+def test_a_leader_with_quorum_contact_ignores_vote_requests() -> None:
     servers = Servers(*THREE)
     leader = servers.elect("a")
 
@@ -105,7 +105,7 @@ def test_a_leader_that_hears_its_quorum_sticks_to_itself() -> None:
     assert (leader.role, leader.term) == (Role.LEADER, 2)
 
 
-def test_a_leader_sticks_to_itself_however_long_ago_it_was_elected() -> None:
+def test_a_leader_ignores_vote_requests_however_long_ago_it_was_elected() -> None:
     servers = Servers(*THREE)
     leader = servers.elect("a")
     servers.advance(30.0)
@@ -173,7 +173,7 @@ def test_a_later_leader_deposes_an_earlier_one_that_comes_back() -> None:
 LEASES = Config(lease_reads=True)
 
 
-def test_a_restarted_server_votes_for_nobody_for_a_while() -> None:
+def test_a_restarted_server_initially_grants_no_votes() -> None:
     server = machine("a", config=LEASES)
 
     server.receive(RequestVote("a", "b", 2, 1, 1), 0.9)

@@ -39,7 +39,7 @@ def test_leadership_is_handed_over() -> None:
     assert finished == TransferFinished("b", TransferOutcome.COMPLETED)
 
 
-def test_leadership_is_handed_over_by_way_of_a_follower() -> None:
+def test_a_follower_forwards_a_leadership_transfer_request() -> None:
     servers = led()
 
     servers["b"].transfer("c", servers.now)
@@ -62,7 +62,7 @@ def test_the_transferee_gets_all_entries_first() -> None:
     assert servers.applied["c"] == [(3, b"x")]
 
 
-def test_proposals_and_changes_are_dropped_meanwhile() -> None:
+def test_proposals_and_changes_are_dropped_during_a_transfer() -> None:
     servers = led()
     servers["a"].transfer("b", servers.now)
 
@@ -126,7 +126,7 @@ def test_a_transferee_that_is_removed_ends_the_transfer() -> None:
     servers["a"].propose(b"x", servers.now)
 
 
-def test_a_transfer_ends_with_any_other_leader() -> None:
+def test_a_transfer_ends_when_any_other_server_becomes_leader() -> None:
     servers = led(config=Config(check_quorum=False, pre_vote=False))
     servers.isolate("b")
     servers["a"].transfer("b", servers.now)
@@ -184,7 +184,7 @@ def test_a_server_that_can_not_lead_does_not_take_over(term: int) -> None:
     assert servers["d"].role is Role.FOLLOWER
 
 
-def test_a_stale_wish_to_take_over_is_ignored() -> None:
+def test_timeout_now_from_an_earlier_term_is_ignored() -> None:
     servers = led()
 
     servers["b"].receive(TimeoutNow("b", "c", 1), servers.now)

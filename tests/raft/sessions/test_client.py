@@ -43,7 +43,7 @@ def test_a_client_waits_for_the_oldest_command() -> None:
     assert session.command(b"z")[0] == 3
 
 
-def test_only_what_is_in_flight_is_proposed_again() -> None:
+def test_only_commands_in_flight_are_proposed_again() -> None:
     with pytest.raises(ValueError, match="command 1 is not in flight"):
         Session(5).again(1)
 

@@ -15,7 +15,7 @@ from raft.sessions import Close, Command, Register, Request, decode_request, enc
 @pytest.mark.parametrize(
     "request_", [Register(), Close(9), Command(9, 2, 1, b""), Command(1, 2**63 - 1, 5, b"x")]
 )
-def test_a_request_survives(request_: Request) -> None:
+def test_a_request_round_trips(request_: Request) -> None:
     assert decode_request(encode_request(request_)) == request_
 
 

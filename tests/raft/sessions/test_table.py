@@ -72,7 +72,7 @@ class Replica:
 # --- once
 
 
-def test_a_session_is_called_by_the_index_at_which_it_was_opened() -> None:
+def test_a_session_id_is_the_index_at_which_the_session_was_opened() -> None:
     replica = Replica()
 
     assert replica.apply(Register(), index=7) == SessionRegistered(7, ())
@@ -155,7 +155,7 @@ def test_a_session_that_is_gone_executes_nothing() -> None:
 # --- bounds
 
 
-def test_one_session_too_many_makes_the_longest_unused_expire() -> None:
+def test_exceeding_the_session_limit_expires_the_least_recently_used_session() -> None:
     replica = Replica(sessions_max=3)
     replica.register(3)
     replica.apply(Command(1, 1, 1, b"x"))
@@ -190,7 +190,7 @@ def test_answers_are_bounded_in_bytes_over_all_sessions() -> None:
     assert replica.sessions.retained_bytes == 11
 
 
-def test_a_session_that_keeps_too_much_itself_expires_too() -> None:
+def test_a_session_that_alone_exceeds_the_size_limit_expires() -> None:
     replica = Replica(retained_bytes_max=20)
     session = replica.register()
 

@@ -40,7 +40,7 @@ class Durable(Ledger):
         return self.disk.get("checkpoint")
 
 
-def test_a_durable_application_skips_what_it_has_and_keeps_its_sessions():
+def test_a_durable_application_skips_applied_entries_and_keeps_its_sessions():
     disk = {}
     first = Applier(Durable(disk))
     first.run(apply(1, REGISTER, command(1)))

@@ -53,7 +53,7 @@ def test_a_correct_application_passes() -> None:
     play(Counter)
 
 
-def test_a_snapshot_that_forgets_is_found_by_the_next_answer() -> None:
+def test_an_incomplete_snapshot_is_detected_by_the_next_result() -> None:
     with pytest.raises(InvariantBroken, match=r"entry 5 returned .*its snapshot omits"):
         play(Forgetful)
 
@@ -117,7 +117,7 @@ class Composite:
         return getattr(self.raft, name)
 
 
-def test_the_default_application_takes_a_composites_snapshot_for_what_it_is() -> None:
+def test_the_default_application_recognises_a_combined_state_machines_snapshot() -> None:
     cluster = Cluster(Composite, seed=1, view=lambda machine: machine.raft)
     cluster.start(3)
     leader = cluster.elect()

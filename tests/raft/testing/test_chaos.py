@@ -16,7 +16,7 @@ def raft(birth: Birth, kind: type[Raft] = Raft) -> Raft:
     return kind(birth.name, birth.config, rng=birth.rng, now=birth.now, stored=birth.stored)
 
 
-def test_each_seed_draws_a_mix_of_its_own() -> None:
+def test_each_seed_generates_a_different_mix() -> None:
     mixes = [Mix.draw(Random(seed)) for seed in range(200)]
 
     assert {mix.theme for mix in mixes} == set(THEMES)
@@ -145,7 +145,7 @@ def test_a_storm_of_messages_is_noticed() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("theme", sorted(THEMES))
-def test_every_theme_plays_to_its_end(theme: str) -> None:
+def test_every_theme_runs_to_completion(theme: str) -> None:
     """Many seeds of each are simulations; a few here reach every fault and use at least once."""
     for seed in range(4):
         run = Chaos(seed, theme=theme)

@@ -105,5 +105,5 @@ AB = voters("a", "b")
         ([None, 7], "(None 7)"),
     ],
 )
-def test_each_reads_as_one_line(output: object, line: str) -> None:
+def test_each_description_is_one_line(output: object, line: str) -> None:
     assert describe(output) == line

@@ -113,7 +113,7 @@ def test_a_leaders_snapshot_beyond_the_log_replaces_it() -> None:
     assert (found.last_index, found.term_at(9)) == (9, 2)
 
 
-def test_a_leaders_snapshot_that_agrees_keeps_what_it_covers() -> None:
+def test_a_leaders_snapshot_that_matches_the_log_keeps_the_covered_entries() -> None:
     found = disk(
         persist(1, entries(1, 1, 1, 1)),
         persist(2, snapshot=Snapshot(3, 1, ABC, 1, b""), truncate_from=4),

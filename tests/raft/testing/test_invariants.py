@@ -526,7 +526,7 @@ def test_a_read_before_its_index_is_applied_is_found(world: World) -> None:
         world.checks.read_ended("b", 7, 1)
 
 
-def test_a_later_read_shows_what_an_earlier_one_did(world: World) -> None:
+def test_a_later_read_must_not_see_older_state_than_an_earlier_read(world: World) -> None:
     world.checks.read_began("b", 7, 0)
     world.checks.read_ended("b", 7, None)
     world.commit(1)
@@ -630,7 +630,7 @@ def test_a_right_view_of_a_follower_is_right() -> None:
     assert world.machines["a"].checked == 1
 
 
-def test_a_view_of_an_earlier_term_is_history() -> None:
+def test_a_view_from_an_earlier_term_is_ignored() -> None:
     world = World(every=1)
     world.step("b", term=2)
 

@@ -24,7 +24,7 @@ def left_after_crashes(*, synced: bytes, unsynced: bytes, named: bool) -> set[by
     return found
 
 
-def test_a_crash_leaves_what_was_synced_and_anything_of_the_rest() -> None:
+def test_a_crash_keeps_synced_data_and_any_part_of_unsynced_data() -> None:
     found = left_after_crashes(synced=b"safe", unsynced=b"12345678", named=True)
 
     assert all(content is not None and content.startswith(b"safe") for content in found)

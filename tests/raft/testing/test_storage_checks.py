@@ -259,7 +259,7 @@ def test_a_storage_that_a_crash_empties_is_found() -> None:
         check_crashes(lambda disk: UnsyncedStorage(memory, disk), Random(1), lives=20)
 
 
-def test_a_storage_that_makes_things_up_is_found() -> None:
+def test_a_storage_that_invents_data_is_detected() -> None:
     class Inventive(UnsyncedStorage):
         def load(self) -> Stored:
             if self.loaded == Stored():

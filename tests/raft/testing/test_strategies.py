@@ -49,7 +49,7 @@ def test_a_correct_application_survives_any_scenario(scenario: Any) -> None:
 
 
 @pytest.mark.slow
-def test_a_snapshot_that_forgets_is_found_and_shrinks_to_a_few_steps() -> None:
+def test_an_incomplete_snapshot_is_detected_and_shrinks_to_a_few_steps() -> None:
     def fails(scenario: Any) -> bool:
         try:
             play(scenario, Cluster(seed=1, application=Forgetful))
@@ -133,7 +133,7 @@ def test_responses_are_matched_to_calls_except_across_a_restart() -> None:
     assert tuple(second) == ("n1", Call("n1", "read"), second.called)
 
 
-def test_a_call_that_is_refused_never_was() -> None:
+def test_play_omits_rejected_calls_from_its_result() -> None:
     cluster = Cluster(seed=1)
     cluster.start(1)
     cluster.elect()
@@ -159,12 +159,12 @@ class Counting(ClusterMachine):
 
 
 @pytest.mark.slow
-def test_a_state_machine_adds_ones_own_use_to_the_faults() -> None:
+def test_a_state_machine_adds_custom_rules_to_the_faults() -> None:
     run_state_machine_as_test(Counting, settings=FEW)
     run_state_machine_as_test(ClusterMachine, settings=settings(FEW, max_examples=2))
 
 
-def test_a_machine_that_never_began_has_nothing_to_end() -> None:
+def test_teardown_of_an_uninitialised_machine_does_nothing() -> None:
     machine = ClusterMachine()
 
     machine.teardown()

@@ -178,7 +178,7 @@ def test_an_own_acknowledgement_counts_only_when_it_is_durable() -> None:
     assert "ReceiveAppendEntriesResponse" in traced.names(number)
 
 
-def test_an_own_acknowledgement_goes_as_far_as_what_is_durable() -> None:
+def test_a_servers_own_acknowledgement_covers_only_durable_entries() -> None:
     traced = Traced()
     leader = traced.cluster.elect()
     number = leader[1:]

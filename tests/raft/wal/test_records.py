@@ -60,7 +60,7 @@ def test_a_damaged_preamble_decodes_to_none(position: int) -> None:
 
 
 @given(st.sampled_from(RecordKind), st.binary(), st.integers(1, 2**60), st.integers(0, 2**60))
-def test_a_record_survives(kind: RecordKind, body: bytes, number: int, durable: int) -> None:
+def test_a_record_round_trips(kind: RecordKind, body: bytes, number: int, durable: int) -> None:
     seed = segment_seed(LOG, 3) + 2**31
 
     record = encode_record(kind, body, number, durable, seed)
@@ -112,7 +112,7 @@ def test_the_header_of_a_later_kind_of_record_can_be_read() -> None:
         Body(HardState(5), None, 4, SAMPLE),
     ],
 )
-def test_a_body_survives(body: Body) -> None:
+def test_a_body_round_trips(body: Body) -> None:
     assert decode_body(encode_body(body)) == body
 
 
@@ -184,9 +184,7 @@ def test_entries_below_the_limit_stay_together() -> None:
 
 
 @given(st.lists(st.integers(0, 9), min_size=1, max_size=20), st.integers(0, 12))
-def test_large_ones_are_split_into_parts_that_follow_each_other(
-    sizes: list[int], limit: int
-) -> None:
+def test_large_batches_are_split_into_consecutive_parts(sizes: list[int], limit: int) -> None:
     entries = Entries(5, ((5, 1),), tuple(bytes(size) for size in sizes))
 
     parts = list(split_entries(entries, limit))

@@ -299,7 +299,7 @@ def test_a_log_whose_beginning_was_deleted_too_early_is_corruption() -> None:
         recover({2: second})
 
 
-def test_that_all_entries_were_deleted_too_early_is_seen_too() -> None:
+def test_premature_deletion_of_all_entries_is_detected() -> None:
     _, first, writer = written([persist(1, 1)])
     second = writer.begin_segment()
 
@@ -365,7 +365,7 @@ def test_to_replace_the_end_of_a_long_log_copies_nothing_of_the_rest(log: Entrie
 # --- torn tails
 
 
-def test_a_log_may_end_anywhere_after_what_is_known_to_be_durable() -> None:
+def test_a_log_may_end_anywhere_after_the_known_durable_position() -> None:
     """The last record was never reported: every part of it is a torn tail."""
     _, content, writer = written([persist(1, 1)])
     whole = content + writer.append(persist(2, 1))
@@ -542,7 +542,7 @@ def test_a_payload_that_imitates_a_record_proves_nothing() -> None:
     assert recover({1: content + torn}).torn == TornTail(1, len(content))
 
 
-def test_a_proof_that_arrives_in_two_pieces_is_one() -> None:
+def test_a_durability_proof_that_is_read_in_two_pieces_is_recognised() -> None:
     _, content, writer = written([persist(1, 1)], mark=False)
     damaged = content[:-1] + b"\1" + RECORD_MAGIC * 3 + b"more" + bytes(HEADER_BYTES)
     proof = encode_record(RecordKind.MARK, b"", 9, 2, segment_seed(LOG, 1) + len(damaged))

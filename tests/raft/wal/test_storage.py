@@ -16,7 +16,7 @@ from raft.wal import SnapshotMissing, WalFailed, WalStorage
 LOG = bytes(16)
 
 
-def test_a_storage_remembers_what_it_wrote() -> None:
+def test_a_storage_returns_the_written_state() -> None:
     disk = SimulatedDisk(Random(1))
     entries = Entries(1, ((1, 1),), (b"x", b"y"))
 
@@ -28,7 +28,7 @@ def test_a_storage_remembers_what_it_wrote() -> None:
     assert stored.entries == entries
 
 
-def test_nothing_to_write_is_a_mistake() -> None:
+def test_an_empty_write_is_an_error() -> None:
     with pytest.raises(ValueError, match="nothing to write"):
         WalStorage(SimulatedDisk(Random(1)), log_id=LOG).write([])
 
