@@ -36,7 +36,7 @@ async def measure(rounds: int, seconds: float, folder: Path) -> None:
         for node in nodes.values():
             await node.start()
             await rate(lambda at, node=node: node.put(key_of(at), value_of(at)), 64, 2.0)  # type: ignore[misc]
-        print(f"{'':12}{'plain':>10}{'encrypted':>11}{'ratio':>7}   calls a second")
+        print(f"{'':12}{'plain':>10}{'encrypted':>11}{'ratio':>7}   calls per second")
         for clients in (1, 16, 64):
             for load in ("write", "read"):
                 rates: dict[str, list[float]] = {kind: [] for kind in nodes}
@@ -59,7 +59,7 @@ def main() -> None:
     """Parse the command line and run the benchmark."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=1.0, help="of each measurement")
+    parser.add_argument("--seconds", type=float, default=1.0, help="duration of each measurement")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         asyncio.run(measure(options.rounds, options.seconds, Path(folder)))

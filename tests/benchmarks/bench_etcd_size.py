@@ -92,7 +92,7 @@ def memory(pid: int) -> str:
     found = {
         line.split()[0]: int(line.split()[1]) for line in lines if "Rss" in line or "RSS" in line
     }
-    return f"{found['VmRSS:'] / 1024:,.0f} MB, {found['RssAnon:'] / 1024:,.0f} without files"
+    return f"{found['VmRSS:'] / 1024:,.0f} MB, {found['RssAnon:'] / 1024:,.0f} MB anonymous"
 
 
 def jobs(cluster: Cluster, client: Client, keys: int) -> Iterator[tuple[str, Callable[[], Any]]]:
@@ -117,7 +117,7 @@ def jobs(cluster: Cluster, client: Client, keys: int) -> Iterator[tuple[str, Cal
         cluster.ctl("get", "probe", at=0, seconds=600)
 
     yield "write all keys", lambda: fill(client, range(keys))
-    yield "write a fifth again", lambda: fill(client, range(0, keys, AGAIN))
+    yield "rewrite 20% of the keys", lambda: fill(client, range(0, keys, AGAIN))
     yield "read all, 10,000 at a time", read_all
     yield "compact", compact
     yield (

@@ -279,7 +279,7 @@ def measured(name: str, count: int, repeats: int) -> tuple[float, float]:
 
 def rows(chosen: list[str], repeats: int) -> Iterator[str]:
     """Yield the table, line by line."""
-    yield "| job | n | s | MiB | 10 n: s | MiB | times as long |"
+    yield "| job | n | s | MiB | 10 n: s | MiB | time ratio |"
     yield "|---|---|---|---|---|---|---|"
     for name, (_, count) in ROWS.items():
         if chosen and not any(word in name for word in chosen):

@@ -189,7 +189,7 @@ def watched(keys: list[str], rounds: int) -> None:
         "update without watches": (None, len(chosen)),
         f"{many} elsewhere": ("elsewhere/", len(chosen)),
         many: ("", len(chosen)),
-        "  asked for news every 1,000": ("", 1000),
+        "  checked every 1,000 updates": ("", 1000),
     }
     hubs = {}
     for name, (before, _) in cases.items():
@@ -216,7 +216,7 @@ def watched(keys: list[str], rounds: int) -> None:
     for name in cases:
         report(name, len(chosen), silent[name])
         print(f"  {'':38} {bare / min(silent[name]):>12.0%}            target       85%")
-    report("  and every event polled", len(chosen), polled["  asked for news every 1,000"])
+    report("  and every event polled", len(chosen), polled["  checked every 1,000 updates"])
 
 
 def drain(hub: Watches) -> None:
@@ -246,7 +246,7 @@ def weigh(keys: list[str]) -> Store:
         apply(Put(key, value))
     gc.collect()
     size = (resident() - before) / len(keys)
-    print(f"  {'bytes a key beyond key and value':38} {size:>12.0f}            target       550")
+    print(f"  {'overhead per key, in bytes':38} {size:>12.0f}            target       550")
     return store
 
 

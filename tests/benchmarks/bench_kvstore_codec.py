@@ -149,7 +149,7 @@ def bench_snapshot(keys: int) -> None:
         begins.append(time.process_time() - begin)
         writer.close()
     print(f"snapshot of {keys:,} keys")
-    print(f"  begin: median {statistics.median(begins) * 1e6:.0f} us, most {max(begins) * 1e6:.0f}")
+    print(f"  begin: median {statistics.median(begins) * 1e6:.0f} us, max {max(begins) * 1e6:.0f}")
 
     Random(1).shuffle(names)
     updates = cycle([Put(name, bytes(32)) for name in names[:100_000]])
@@ -172,11 +172,11 @@ def bench_snapshot(keys: int) -> None:
     rate = keys / sum(piece_times)
     print(f"  write: {rate:,.0f} entries/s, {size:,} bytes in {len(stream)} pieces")
     print(f"  a piece: median {statistics.median(piece_times) * 1e3:.2f} ms, "
-          f"most {max(piece_times) * 1e3:.2f} ms")  # fmt: skip
+          f"max {max(piece_times) * 1e3:.2f} ms")  # fmt: skip
     for when, times in (("before", alone), ("meanwhile", streaming), ("afterwards", after)):
         print(
             f"  updates {when}: median {statistics.median(times) * 1e6:.1f} us, "
-            f"most {max(times) * 1e3:.2f} ms of {len(times):,}"
+            f"max {max(times) * 1e3:.2f} ms of {len(times):,}"
         )
     del store
     for collecting in (True, True, False, False):
@@ -209,7 +209,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--count", type=int, default=50_000, help="operations in a run")
     parser.add_argument("--rounds", type=int, default=5, help="runs of each operation")
-    parser.add_argument("--keys", type=int, default=100_000, help="of the store in the snapshot")
+    parser.add_argument("--keys", type=int, default=100_000, help="number of keys in the snapshot")
     parser.add_argument("--only", choices=["codec", "acl", "snapshot"], help="measure one part")
     options = parser.parse_args()
     if options.only in {None, "codec"}:

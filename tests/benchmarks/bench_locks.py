@@ -76,8 +76,8 @@ def run_shoal(servers, job, tasks, seconds):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=2.0, help="for each figure of a round")
-    parser.add_argument("--warm-up", type=float, default=15.0, help="seconds for ZooKeeper's JVM")
+    parser.add_argument("--seconds", type=float, default=2.0, help="duration of each measurement")
+    parser.add_argument("--warm-up", type=float, default=15.0, help="JVM warm-up time in seconds")
     options = parser.parse_args()
     seconds, rounds = options.seconds, []
     with ExitStack() as stack:

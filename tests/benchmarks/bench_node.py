@@ -224,7 +224,7 @@ async def measure(jobs: list[Job], rounds: int, seconds: float, folder: Path) ->
 
 async def take_turns(sides: dict[str, Side], jobs: list[Job], rounds: int, seconds: float) -> None:
     """Measure each side in each round, and print a line for each kind of load."""
-    print(f"{'a second':22}{'shoal':>8}{'etcd':>8}{'ratio':>8}   CPU us a call: shoal, etcd")
+    print(f"{'a second':22}{'shoal':>8}{'etcd':>8}{'ratio':>8}   CPU us per call: shoal, etcd")
     for kind, clients in jobs:
         rates: dict[str, list[float]] = {name: [] for name in sides}
         costs: dict[str, list[float]] = {name: [] for name in sides}
@@ -245,7 +245,7 @@ def main() -> None:
     """Parse the command line and run the benchmark."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=7)
-    parser.add_argument("--seconds", type=float, default=1.0, help="for each figure of a round")
+    parser.add_argument("--seconds", type=float, default=1.0, help="duration of each measurement")
     parser.add_argument("--jobs", default=JOBS, help="KIND:CLIENTS,... (default: %(default)s)")
     options = parser.parse_args()
     jobs = [(job.split(":")[0], int(job.split(":")[1])) for job in options.jobs.split(",")]

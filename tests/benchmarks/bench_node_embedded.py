@@ -41,7 +41,7 @@ async def measure(call: Callable[[], Awaitable[object]], callers: int, seconds: 
 async def main() -> None:
     """Parse the command line and run the benchmark."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seconds", type=float, default=2.0, help="for each line")
+    parser.add_argument("--seconds", type=float, default=2.0, help="duration of each measurement")
     seconds = parser.parse_args().seconds
     with tempfile.TemporaryDirectory() as folder:
         async with Node("bench", directory=folder, bind="127.0.0.1:0") as node:

@@ -48,7 +48,7 @@ SIDES: dict[str, Side] = {"Shoal": shoal, **PEERS}
 
 #: Each row's name and format specification. A heading has an empty specification.
 ROWS = [
-    ("CPU us per packet: median (least)", ""),
+    ("CPU us per packet: median (minimum)", ""),
     ("ping in, ack out", ".2f"),
     ("the same, authenticated", ".2f"),
     ("the same over loopback, asyncio", ".2f"),
@@ -66,35 +66,35 @@ ROWS = [
 ]
 
 NOTES = """
-Each cell is a process of its own, one after the other; CPU time of that process, all threads, \
-median and least of {repeats} runs. Logging is off everywhere. A table holds 1,000 members with 32 \
+Each cell runs alone in a separate process. Results are that process's CPU time (all threads), \
+median and minimum of {repeats} runs. All logging is off. A table holds 1,000 members with 32 \
 bytes of metadata each.
 ping: bytes of a ping in, bytes of the ack out, without sockets and without an event loop to wait \
 for. Shoal: receive_datagram and poll, plain packets. swim-protocol: UdpPack.unpack, the worker's \
 handler, UdpPack.pack, all in one thread; every packet is pickled and signed (HMAC-SHA256), so \
-its figure stands for both rows. swim-p2p: Node._handle_message with METRICS_ENABLED and \
+its result applies to both rows. swim-p2p: Node._handle_message with METRICS_ENABLED and \
 LIFEGUARD_ENABLED off and a transport that only keeps the bytes; JSON, no authentication.
 authenticated: Shoal encrypts with AES-128-GCM, which is more than signing.
 over loopback: real UDP sockets on asyncio, bursts of 16, the client's share (equal on all sides) \
 included, as a bare asyncio echo shows; Shoal with shoal.drivers.asyncio_driver, the others \
 with their own transports and default settings: swim-protocol hands every packet to a thread \
 pool, swim-p2p keeps metrics.
-one record: Shoal an alive message; Shoal recognises the bytes of news that it has heard before, \
-which is how gossip comes. swim-protocol a Gossip packet, with the GossipAck that it owes. \
+one record: Shoal an alive message; Shoal recognises the bytes of a message it has seen before, \
+the usual case in gossip. swim-protocol a Gossip packet, with its GossipAck response. \
 swim-p2p a SYNC-RESP with one entry and PUSH_PULL_SYNC off, its cheapest way to take one: what it \
 really gossips is the whole table, the row below. newer and changed: a higher incarnation (clock) \
-with other metadata. Shoal's figure includes an event and queueing the news for others, swim-p2p's \
-noting the change; swim-protocol looks for news in the whole table, later, for each target.
+with other metadata. Shoal's result includes an event and queueing the broadcast, swim-p2p's \
+recording the change; swim-protocol scans the whole table for updates, later, for each target.
 state: Shoal a push/pull stream, merged and closed; swim-p2p a HEARTBEAT with its full digest.
-memory: tracemalloc, what stays of learning so many members from one other by packets, news told. \
-settled: everybody has told everybody everything; only swim-protocol keeps something for it, a \
-clock for each pair, so its figure grows with the cluster.
+memory: tracemalloc, retained after learning the members from one peer and gossiping them. \
+settled: all members have exchanged all updates; only swim-protocol keeps state for this, a \
+clock for each pair, so its memory grows with the cluster.
 crash: {clusters} clusters of {size} over loopback sockets in one process and event loop, default \
 settings: all three probe once a second; suspicion lasts 4 s or more in Shoal, 5 s in \
 swim-protocol, 5 s or more in swim-p2p, which first pings a silent member up to three times. \
-One member of each closes its sockets without a word; seen by asking every member each 20 ms. \
-false verdicts: pairs of a survivor and a survivor that it held for dead. swim-p2p's UDP \
-transport binds all interfaces; here it is held to loopback.
+One member of each closes its sockets without leaving; every member is polled every 20 ms. \
+false verdicts: pairs of survivors in which one declared the other dead. swim-p2p's UDP \
+transport binds all interfaces; here it is restricted to loopback.
 """
 
 
@@ -189,7 +189,7 @@ def gather(pythons: dict[str, Path | str]) -> tuple[dict[tuple[str, str], list[f
 def main() -> None:
     """Measure everything and print the table."""
     argparse.ArgumentParser(description=__doc__).parse_args()
-    print(f"CPython {platform.python_version()}, {platform.machine()}; Shoal of this tree")
+    print(f"CPython {platform.python_version()}, {platform.machine()}; Shoal from this checkout")
     with tempfile.TemporaryDirectory() as folder:
         figures, reasons = gather(interpreters(folder))
     for row, form in ROWS:

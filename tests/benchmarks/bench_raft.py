@@ -142,8 +142,8 @@ def latency() -> None:
         found.append(time.perf_counter() - begun)
         group.run(0.0)
     median, least = statistics.median(found) * 1e6, min(found) * 1e6
-    print(f"\none proposal until its leader applied it: {median:.1f} us, at best {least:.1f}")
-    print("  at most 60 asked; etcd-raft 8, hashicorp 27, PySyncObj 61, rraft-py 106")
+    print(f"\none proposal until its leader applied it: {median:.1f} us, minimum {least:.1f}")
+    print("  target: at most 60; etcd-raft 8, hashicorp 27, PySyncObj 61, rraft-py 106")
 
 
 def election() -> None:
@@ -165,8 +165,8 @@ def election() -> None:
     print()
     for what, times in (("with", found), ("without", plain)):
         median, least = statistics.median(times) * 1e6, min(times) * 1e6
-        print(f"election {what} pre-vote, until quiet: {median:.0f} us CPU, at best {least:.0f}")
-    print("  at most 100 asked; raft-rs 7, etcd-raft 18, PySyncObj 79, rraft-py 370")
+        print(f"election {what} pre-vote, until quiet: {median:.0f} us CPU, minimum {least:.0f}")
+    print("  target: at most 100; raft-rs 7, etcd-raft 18, PySyncObj 79, rraft-py 370")
 
 
 def memory() -> None:
@@ -185,8 +185,8 @@ def memory() -> None:
     gc.collect()
     grown = tracemalloc.get_traced_memory()[0] - before
     tracemalloc.stop()
-    print(f"\nmemory: {grown / count / 3:.1f} bytes an entry and server beyond the payload")
-    print("  at most 120 asked; etcd-raft 39, hashicorp 178, PySyncObj 202")
+    print(f"\nmemory: {grown / count / 3:.1f} bytes per entry per server, excluding the payload")
+    print("  target: at most 120; etcd-raft 39, hashicorp 178, PySyncObj 202")
 
 
 def resident() -> int:
@@ -225,8 +225,8 @@ def groups(count: int = 10_000) -> None:
         server.next_timeout() is not None for group in made for server in group.servers.values()
     )
     print(f"\n{count:,} idle groups of three servers: {used * count / 1e9:.2f} GB resident", end="")
-    print(f" (at most 1.5 asked), {used / 1024:.1f} KiB a group")
-    print(f"  a round of heartbeats: {spent * 1e6:.1f} us a group (etcd-raft 1.7)")
+    print(f" (target: at most 1.5), {used / 1024:.1f} KiB per group")
+    print(f"  a round of heartbeats: {spent * 1e6:.1f} us per group (etcd-raft 1.7)")
     print(f"  asleep: {awake} of {3 * len(made):,} servers have a timer")
 
 

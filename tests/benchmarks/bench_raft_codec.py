@@ -93,10 +93,10 @@ def bench_entries(count: int, size: int, seconds: float) -> None:
     assert decode(data) == message
     assert recover(log) == count * groups
     name = f"{count} x {size} B"
-    show(f"encode, {name}, an entry", count, best(lambda: encode(message), seconds=seconds))
-    show(f"decode, {name}, an entry", count, best(lambda: decode(data), seconds=seconds))
-    show(f"log, {name}, an entry", count, best(lambda: writer.append(persist), seconds=seconds))
-    show(f"recover, {name}, an entry", count * groups, best(lambda: recover(log), seconds=seconds))
+    show(f"encode, {name}, per entry", count, best(lambda: encode(message), seconds=seconds))
+    show(f"decode, {name}, per entry", count, best(lambda: decode(data), seconds=seconds))
+    show(f"log, {name}, per entry", count, best(lambda: writer.append(persist), seconds=seconds))
+    show(f"recover, {name}, per entry", count * groups, best(lambda: recover(log), seconds=seconds))
 
 
 def bench_messages(seconds: float) -> None:
@@ -144,7 +144,7 @@ def bench_sessions(seconds: float) -> None:
 def main() -> None:
     """Print all results."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("--seconds", type=float, default=0.5, help="for each figure, about")
+    parser.add_argument("--seconds", type=float, default=0.5, help="approximate time per result")
     seconds = parser.parse_args().seconds / 10
     for count, size in ((1, 16), (16, 16), (256, 16), (256, 256)):
         bench_entries(count, size, seconds)

@@ -217,7 +217,7 @@ CASES: tuple[Callable[[int], tuple[int, float]], ...] = (
 def main(arguments: Sequence[str] | None = None) -> None:
     """Print the table."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks.bench_serfevents")
-    parser.add_argument("--count", type=int, default=51_200, help="inputs a run (51200)")
+    parser.add_argument("--count", type=int, default=51_200, help="inputs per run (51200)")
     parser.add_argument("--runs", type=int, default=3, help="(default: %(default)s)")
     options = parser.parse_args(arguments)
     print(f"{'':16} {'a second':>10} {'us each':>9}")

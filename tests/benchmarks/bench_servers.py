@@ -1,4 +1,4 @@
-"""Compare Shoal's etcd, ZooKeeper or Consul servers with the original, using the usual Go client.
+"""Compare Shoal's etcd, ZooKeeper or Consul servers with upstream, using the usual Go client.
 
 Each side has three servers that sync every write. Both sides are warmed up, and are then measured
 alternately. Each cell shows Shoal's median first. "CPU" is the time that the three servers spend

@@ -78,9 +78,7 @@ def crowd(members: int, seed: int, seconds: int = 60) -> None:
         print(f"{cluster.now:8.0f} virtual s, {wall:6.0f} s wall, {told} informed", flush=True)
     seen = cluster.detections[victim]
     first, last = seen.failed or float("nan"), seen.everybody or float("nan")
-    print(
-        f"crash known to the first after {first:.1f} s and to all {members - 1} after {last:.1f} s"
-    )
+    print(f"crash first detected after {first:.1f} s and by all {members - 1} after {last:.1f} s")
     print(f"{cluster.messages} packets, {cluster.connections.opened} streams")
     print(f"wall {started + time.perf_counter() - begin:.0f} s, memory {memory():.0f} MiB")
 
@@ -89,8 +87,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
     """Print both tables."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks.bench_simulator")
     parser.add_argument("--seed", type=int, default=1, help="(default: %(default)s)")
-    parser.add_argument("--members", type=int, default=1000, help="of the first table (1000)")
-    parser.add_argument("--crowd", type=int, default=10_000, help="of the second (10000); 0: none")
+    parser.add_argument("--members", type=int, default=1000, help="size for table 1 (1000)")
+    parser.add_argument("--crowd", type=int, default=10_000, help="size for table 2; 0 skips it")
     options = parser.parse_args(arguments)
     speed(options.members, options.seed)
     if options.crowd:

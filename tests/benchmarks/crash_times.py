@@ -33,7 +33,7 @@ def main() -> None:
     """Print one row for each size."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--sizes", type=int, nargs="+", default=[5, 20, 100, 1000])
-    parser.add_argument("--samples", type=int, default=9, help="crashes for each figure")
+    parser.add_argument("--samples", type=int, default=9, help="crashes per cluster size")
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     print("| members |" + "".join(f" `{preset}` |" for preset in PRESETS))

@@ -57,14 +57,14 @@ def learned(members: int, sample: int) -> float:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--members", type=int, default=10_000)
-    parser.add_argument("--seconds", type=float, default=10.0, help="virtual ones to simulate")
+    parser.add_argument("--seconds", type=float, default=10.0, help="virtual seconds to simulate")
     options = parser.parse_args()
     print(f"{options.members:,} members in one process", flush=True)
     met = learned(options.members, sample=50)
-    print(f"that learned of each other by exchanges: {met:,.0f} MiB", flush=True)
+    print(f"after discovery by push/pull: {met:,.0f} MiB", flush=True)
     begun, ran = started(options.members, options.seconds)
-    print(f"that begin with one roster: {begun:,.0f} MiB")
-    print(f"the same after {options.seconds:g} virtual seconds: {ran:,.0f} MiB")
+    print(f"started from a shared roster: {begun:,.0f} MiB")
+    print(f"shared roster, after {options.seconds:g} virtual seconds: {ran:,.0f} MiB")
 
 
 if __name__ == "__main__":

@@ -402,7 +402,11 @@ def lifeguard_rows(todo: Effort) -> Iterator[Row]:
         for name, mine, theirs, count in zip(what, ours, paper, counts, strict=True):
             yield f"{variant}: {name}, % of SWIM", f"{mine:.2f} ({count})", f"{theirs:.2f}"
         verdicts = share(total.verdicts, base.verdicts)
-        yield f"{variant}: own wrong verdicts, % of SWIM", f"{verdicts:.2f} ({total.verdicts})", "-"
+        yield (
+            f"{variant}: local false verdicts, % of SWIM",
+            f"{verdicts:.2f} ({total.verdicts})",
+            "-",
+        )
 
 
 PARTS = {

@@ -92,7 +92,7 @@ def main() -> None:
         if shutil.which("go") and (GO_PATH / "src/go.etcd.io/etcd/raft").is_dir():
             programs["etcd-raft"] = build_etcd_raft(Path(temporary))
         passes = [{name: measure() for name, measure in programs.items()} for _ in range(PASSES)]
-    print("\nus an entry through three servers, 16-byte payloads; times the compiled build's")
+    print("\nus per entry through three servers, 16-byte payloads; ratio to the compiled build")
     print(f"{'batch':>6}" + "".join(f"{name:>20}" for name in programs))
     for at, batch in enumerate(BATCHES):
         least = {name: min(each[name][at] for each in passes) for name in programs}

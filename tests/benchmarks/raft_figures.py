@@ -417,7 +417,7 @@ def timer_rows(todo: Effort) -> Iterator[Row]:
         )
         early = sum(each <= 0.25 for each in found) / len(found)
         yield (
-            f"earliest of {servers} timers, over in the first quarter of the range",
+            f"earliest of {servers} timers, fires in the first quarter of the range",
             f"{early:.3f}",
             f"{earliest_within_by_formula(servers, 0.25):.3f}",
         )
@@ -437,7 +437,7 @@ def split_rows(todo: Effort) -> Iterator[Row]:
             yield f"{name}: split", f"{split_rate(held):.2%}", f"{expected:.2%}"
             mean = statistics.fmean(seconds for seconds, _ in held)
             by_formula = election_by_formula(size, size - failed, latency)
-            yield f"{name}: election, least timeouts", f"{mean:.3f}", f"{by_formula:.3f}"
+            yield f"{name}: election, in minimum timeouts", f"{mean:.3f}", f"{by_formula:.3f}"
             terms = statistics.fmean(terms for _, terms in held)
             yield f"{name}: terms", f"{terms:.3f}", f"{1 / (1 - expected):.3f}"
     for failed, published in ((1, "16 %"), (2, "40 %")):
@@ -486,7 +486,7 @@ def wan_rows(todo: Effort) -> Iterator[Row]:
             yield (
                 f"{name}: mean, ms",
                 f"{1000 * statistics.fmean(seconds):.0f}",
-                f"about {1000 * mean:.0f}" if known else "little more" if differing else "-",
+                f"about {1000 * mean:.0f}" if known else "slightly more" if differing else "-",
             )
             yield (
                 f"{name}: 99.9th percentile, ms",
@@ -522,8 +522,8 @@ def lease_rows(todo: Effort) -> Iterator[Row]:
     found = [lease(todo.seed * 1_000_003 + each) for each in range(max(10, todo.trials // 20))]
     ours = sum(each.last_read >= each.elected for each in found)
     theirs = sum(each.by_receipt > each.elected for each in found)
-    yield f"reads of a deposed leader, of {len(found)}: lease from the sending", str(ours), "0"
-    yield f"reads of a deposed leader, of {len(found)}: from the receipt", str(theirs), "some"
+    yield f"reads of a deposed leader, of {len(found)}: lease from send time", str(ours), "0"
+    yield f"reads of a deposed leader, of {len(found)}: lease from receipt", str(theirs), "some"
 
 
 def other_rows(todo: Effort) -> Iterator[Row]:

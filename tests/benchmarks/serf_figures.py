@@ -147,7 +147,7 @@ def answered(
 
 
 def print_events(sizes: Sequence[int], seed: int) -> None:
-    print("an event to all: gossip rounds of 0.2 s to 3 members")
+    print("event dissemination: gossip rounds of 0.2 s to 3 members")
     print(
         f"{'members':>8} {'half':>6} {'99 %':>6} {'all':>6} {'worst':>6} {'formula':>8} "
         f"{'missed':>9} {'formula':>9}"
@@ -194,8 +194,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
     """Print both tables."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks.serf_figures")
     parser.add_argument("--seed", type=int, default=1, help="(default: %(default)s)")
-    parser.add_argument("--sizes", type=int, nargs="*", default=SIZES, help="of the first table")
-    parser.add_argument("--members", type=int, default=1000, help="of the second; 0: none (1000)")
+    parser.add_argument("--sizes", type=int, nargs="*", default=SIZES, help="sizes for table 1")
+    parser.add_argument("--members", type=int, default=1000, help="size for table 2; 0 skips it")
     options = parser.parse_args(arguments)
     print_events(options.sizes, options.seed)
     if options.members:

@@ -60,7 +60,7 @@ def planetlab(part: int, name: str) -> None:
     seeds = FIVE if part == 1 else range(1, 3)
     row(f"{name}: median relative error", ".078", 0.070, get("median"), seeds, 1)
     row(f"{name}: 90th percentile", ".372", 0.25, get("p90"), seeds, 1)
-    row(f"{name}: nearest peer picked right", ".10", 0.28, get("first"), seeds, -1)
+    row(f"{name}: nearest peer identified", ".10", 0.28, get("first"), seeds, -1)
     row(f"{name}: within the true ten nearest", ".49", 0.80, get("ten"), seeds, -1)
     row(f"{name}: extra RTT of the picked peer, median, ms", "11", 2.0, get("penalty_ms"), seeds, 1)
     row(f"{name}: published coordinate moves, ms", "2.2", 0.3, get("moved_ms"), seeds, 1)
@@ -83,7 +83,7 @@ def main() -> None:
     row("98 hosts, 300 rounds: median", ".077-.093", 0.072, fixture("median"), TEN, 1)
     row("98 hosts, 300 rounds: 90th percentile", ".37-.49", 0.26, fixture("p90"), TEN, 1)
     row(
-        "samples per node from nothing to median .15",
+        "samples per node from cold start to median .15",
         "67",
         40,
         lambda p, s: scenarios.rounds_to(0.15, scenarios.planetlab(), config(p), s),
@@ -119,7 +119,7 @@ def main() -> None:
 
     for fixed in (False, True):
         row(
-            f"a tenth lies ({'one lie each' if fixed else 'ever new lies'}): median, honest",
+            f"10% malicious ({'fixed lies' if fixed else 'changing lies'}): median, honest",
             ".19",
             0.12,
             partial(liars, fixed),
