@@ -26,7 +26,7 @@ providers._get_local_constants = lambda: providers._local_constants
 PATIENCE = (HealthCheck.too_slow,)
 
 settings.register_profile("dev", max_examples=50, deadline=None, suppress_health_check=PATIENCE)
-# The same few each time: enough to reach every line, and no surprise for who has just arrived.
+# A few fixed examples: enough to reach every line, and reproducible for new contributors.
 settings.register_profile(
     "few",
     max_examples=10,

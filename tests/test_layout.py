@@ -58,8 +58,8 @@ THIRD_PARTY = {
     "kvstore": frozenset({"attrs", "msgpack", "sortedcontainers"}),
 }
 
-# What one module may import besides. It is imported by those who have what it needs, and by no
-# other module of its package.
+# Additional imports allowed per module. Only users that have these dependencies import such a
+# module; no other module of its package does.
 EXTRAS = {
     "kvstore.testing.strategies": frozenset({"hypothesis"}),
     "memberlist.testing.strategies": frozenset({"hypothesis"}),

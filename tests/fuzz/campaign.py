@@ -22,7 +22,7 @@ from tests.fuzz.mutation import Mutator
 #: Takes an input and returns what became of it, in a few words.
 Feed: TypeAlias = Callable[[bytes], str]
 
-#: Inputs that one machine gets before it is made anew.
+#: The number of inputs that one state machine gets before it is recreated.
 EPISODE = 64
 
 #: Processor seconds that an input may take, and for each of its bytes: a hundred times what an

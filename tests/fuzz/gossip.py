@@ -121,7 +121,7 @@ def datagrams(key: bytes | None = None) -> Callable[[], Feed]:
         machine = one_of_three(key)
 
         def feed(data: bytes) -> str:
-            if len(data) > CONFIG.datagram_size:  # what a stranger would do to send so much
+            if len(data) > CONFIG.datagram_size:  # an attacker would compress a payload this large
                 data = encode_compressed(data)
             machine.receive_datagram(data, STRANGER, 1.0)
             machine.check_invariants()

@@ -277,7 +277,7 @@ class Member:
             return int(self.ask(lambda m: m.stats.probes - m.stats.probes_failed))
 
         before = answered()
-        until(lambda: answered() > before + 2)  # the last one may be under way
+        until(lambda: answered() > before + 2)  # the last one may be in flight
         until(lambda: self.health() == 0)
 
     def health(self) -> int:

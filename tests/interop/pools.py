@@ -41,7 +41,7 @@ class Pool:
     ) -> Agent:
         """Start an agent. By default, a name that begins with "us" selects Shoal's agent."""
         kind = kind or (OurAgent if name.startswith("us") else Agent)
-        # The local profile sends each piece of news so seldom that members miss some.
+        # The local profile retransmits gossip so rarely that members miss some messages.
         agent = kind(name, self.directory, "-profile=lan", *options, **(self.settings | more))
         self.agents[name] = agent
         return agent

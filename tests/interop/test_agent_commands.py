@@ -479,7 +479,7 @@ def test_another_client_gets_along(both: tuple[Agent, Agent]) -> None:
     host, port = parse_address(one.rpc, 7373)
     client, listener = SerfClient(host, port), SerfClient(host, port)
     stream = listener.stream("user:deploy").body
-    listener.stats()  # answered once the original streams, which it begins after its answer
+    listener.stats()  # returns once Serf is streaming, which starts after its response
 
     members = client.members()
     filtered = client.members(name="t.*", status="alive", tags={"role": "db"})

@@ -1,4 +1,4 @@
-"""Locks and elections of `shoal.connect` contend with those of Go's `concurrency` package."""
+"""`shoal.connect` contends with Go's `concurrency` package for locks and elections."""
 
 import os
 import shutil

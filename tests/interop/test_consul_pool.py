@@ -57,7 +57,7 @@ class Consul(Started):
             return json.load(answer)
 
     def nodes(self) -> list[str]:
-        """Return who is in the catalog."""
+        """Return the names of the nodes in the catalog."""
         return sorted(each["Node"] for each in self.get("catalog/nodes"))
 
 
@@ -96,5 +96,5 @@ def test_a_client_of_another_data_centre_is_notified(
     assert us.process.wait(PATIENCE) == 1
     assert "srv is a Consul server of the data centre 'dc1'" in us.written()
     assert "Join completed" not in us.written()
-    # Consul refuses it too, and never says so to the one who joins.
+    # Consul also rejects the join, but never notifies the joining member.
     until(lambda: "part of wrong datacenter 'dc2'" in consul.written())

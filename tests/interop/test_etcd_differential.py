@@ -112,7 +112,7 @@ steps: st.SearchStrategy[Step] = st.one_of(
     st.tuples(st.sampled_from(("another", "restored")), st.none()),
 )
 
-#: What most logs go on from, so that fewer are refused for want of keys, leases and revisions.
+#: The prefix of most logs, so that fewer requests fail for lack of keys, leases and revisions.
 PRELUDE: tuple[Step, ...] = (
     ("grant", (60, 1)),
     ("grant", (100, 2)),

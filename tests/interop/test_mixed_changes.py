@@ -94,7 +94,7 @@ def test_a_member_with_a_duplicate_name_loses_the_conflict_vote_and_exits(
     elsewhere.mkdir()
 
     seed = f"-join={text(bare['them-1'].address)}"
-    # The vote may be over, and the twin gone, before anybody could ask it anything.
+    # The name conflict may be resolved, and the duplicate gone, before it can be queried.
     second = KINDS[twin](name, elsewhere, "-profile=lan", seed, stays=False)
     try:
         until(lambda: second.process.poll() is not None)

@@ -17,7 +17,7 @@ CROWD = 900
 
 
 def populate(us: Member) -> None:
-    """Tell us of a crowd that does not exist; nobody probes it while we are alone."""
+    """Add many fictitious members; no other member probes them while ours is alone."""
     for number in range(CROWD):
         message = alive(f"ghost-{number}", (f"127.1.{number // 250}.{number % 250 + 1}", 7946))
         us.call(partial(receive, message))

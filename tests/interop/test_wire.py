@@ -621,7 +621,7 @@ def check_push_pull(message: StreamMessage | None, entry: Any, ports: set[int]) 
     assert isinstance(message, PushPull)
     fields = entry["fields"]
     nodes = [described(node, "Name") for node in message.nodes]
-    # The capture's own decoder lost the ports of push/pulls: they are those of the members.
+    # The capture's decoder lost the ports in push/pulls, so compare with the members' ports.
     assert all(node.pop("Port") in ports for node in nodes)
     for node, other in zip(nodes, fields["nodes"], strict=True):
         wanted = expected(other)

@@ -122,7 +122,7 @@ steps: st.SearchStrategy[Step] = st.one_of(
     st.tuples(st.sampled_from(("open", "close")), st.none()),
 )
 
-#: What most logs go on from.
+#: The prefix of most logs.
 PRELUDE: tuple[Step, ...] = (
     ("create", CreateRequest("/a")),
     ("create", CreateRequest("/a/b", b"1")),
@@ -189,7 +189,7 @@ def outcome(session: Session | RealSession, step: Step) -> object:
 
 
 def is_refusal(answer: object) -> bool:
-    """Return whether an answer is a refusal, or that of a transaction with one."""
+    """Return whether a response is an error, or a transaction result that contains one."""
     if isinstance(answer, tuple):
         return any(isinstance(one, ErrorResult) for one in answer)
     return isinstance(answer, Code)
@@ -294,12 +294,12 @@ RECURSIVE = ("add watch", ("/", AddWatchMode.PERSISTENT_RECURSIVE))
 @pytest.mark.parametrize(
     "steps",
     [
-        # Every setting in a transaction is a version, also of a node that it creates anew.
+        # Each set in a transaction increments the version, even of a node that it creates.
         (("multi", [CreateRequest("/a"), *SETS, CheckVersionRequest("/a", 3)]), ("multi", SETS)),
         (("create", CreateRequest("/a")), ("multi", SETS), ("multi", ANEW), ("multi", SETS)),
         # A child that comes and goes in a transaction counts.
         (("multi", [CreateRequest("/a"), CreateRequest("/a/b"), DeleteRequest("/a/b")]),),
-        # A session has one watch of a kind on a path, that goes on as the last was to.
+        # A session has one watch per kind and path, and the latest request sets its mode.
         (("get children", ("/", True)), RECURSIVE, ("create", CreateRequest("/a"))),
         (RECURSIVE, ("get children", ("/", True)), ("create", CreateRequest("/a"))),
         (RECURSIVE, ("exists", ("/", True)), ("create", CreateRequest("/a"))),
@@ -444,7 +444,7 @@ def test_containers_and_ttl_nodes_expire_as_in_zookeeper(tidy: ZooKeeper) -> Non
         for step in steps:
             assert outcome(ours, step) == outcome(real, step)
 
-        # First the container, long before the other's time, which its child holds up.
+        # The container goes first, long before the other node, whose child delays its expiry.
         until(lambda: outcome(real, ("exists", ("/used", False))) is None)
         pair.ours.tick(1)
         until(lambda: time.time() * 1000 > client.get(pair.real.root + "/brief")[1].mtime + 600)

@@ -20,7 +20,7 @@ from tests.nemesis.judge import gather
 #: Seconds after which a cluster that can't be written has failed.
 PATIENCE = 90.0
 
-#: Seconds that a fault lasts, and those of peace after the first write.
+#: The duration of a fault, and of the fault-free period after the first write, in seconds.
 LASTING, PEACE = 6.0, 2.0
 
 

@@ -34,7 +34,7 @@ def _read_old(history: History) -> History:
 
 
 def _lose_element(history: History) -> History:
-    """An acknowledged element is missing in the end."""
+    """An acknowledged element is missing from the final state."""
     lost = min(history.added)
     return evolve(history, final=tuple(key for key in history.final if key != lost))
 

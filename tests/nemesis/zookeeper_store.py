@@ -103,7 +103,7 @@ class ZookeeperStore:
                 await asyncio.sleep(0.05)
             _, stat = await self._ask(self._client.get_async, path)
             yield _Place(self._client, stat.czxid)
-        except NoNodeError as error:  # the session is over
+        except NoNodeError as error:  # the session has expired
             raise Nothing from error
         finally:
             with suppress(KazooException, Unsure, SessionExpiredError):

@@ -34,11 +34,11 @@ def new(*names: str) -> dict[str, Stored]:
 
 
 SCOPES: dict[str, Scope] = {
-    # Two campaign in one term, and who votes crashes before and after its vote is durable.
+    # Two servers campaign in one term, and a voter crashes before and after its vote is durable.
     "voter": Scope(
         disks=new(*THREE), campaigns={"a": 1, "c": 1}, crashes={"b": 1}, slow=("b",), lost=ENTRIES
     ),
-    # The same, and one campaigns again: votes of two terms are under way.
+    # As above, but one server campaigns again, so votes of two terms are in flight.
     "terms": Scope(
         disks=new(*THREE), campaigns={"a": 2, "c": 1}, crashes={"b": 1}, slow=("b",), lost=ENTRIES
     ),
@@ -85,7 +85,7 @@ SCOPES: dict[str, Scope] = {
         forgetful=True,
         lost=(Heartbeat,),
     ),
-    # Who campaigns with what is in memory only crashes, and old grants are still under way.
+    # A candidate with unsynced entries crashes while granted votes are still in flight.
     "claims": Scope(
         disks={name: on_disk(THREE, term=2) for name in THREE},
         campaigns={"b": 1, "a": 2},
@@ -116,7 +116,7 @@ SCOPES: dict[str, Scope] = {
         forgetful=True,
         config=ONE_AT_A_TIME,
     ),
-    # A read at one of two leaders, one of whom does not know of the other.
+    # A read at one of two leaders, one of which is unaware of the other.
     "reads": Scope(
         disks=new(*THREE),
         campaigns={"a": 1, "b": 1},

@@ -114,7 +114,7 @@ def run_committed(case: Case) -> str:
         assert committed_index(known, [], voters) == index
         assert committed_index(known, voters, voters) == index  # via self-joint quorum
         for voter in voters:
-            if 0 < known.get(voter, 0) < index:  # overlaying: who is behind decides nothing
+            if 0 < known.get(voter, 0) < index:  # overlaying: a lagging voter is irrelevant
                 for lowered in (known[voter] - 1, 0):
                     assert committed_index(known | {voter: lowered}, voters) == index
     shown = "∞" if index == INFINITY else str(index)

@@ -254,7 +254,7 @@ class Servers:
                 machine.step_down(self.now)
         if self[name].role is not Role.LEADER:
             self[name].campaign(self.now)
-        # Who steps down asks another to take over, perhaps not the one that is wanted.
+        # A leader that steps down picks a successor, which may not be the requested server.
         self.deliver(lambda message: not isinstance(message, TimeoutNow))
         assert self[name].role is Role.LEADER
         return self[name]

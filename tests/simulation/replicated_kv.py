@@ -151,7 +151,7 @@ class SimulatedClient:
             case Done(result):
                 self._finish(request, decode_result(result))
             case Gone():
-                self._session = None  # whether it was executed is open for ever
+                self._session = None  # the command's outcome will never be known
             case other:
                 raise AssertionError(f"{request} is answered {other}")
         self.request = None
@@ -214,7 +214,7 @@ class Run:
             trace=False,
             check=check,
         )
-        # Who waits for what, by server, its life, and the number that the server gave it.
+        # Pending requests and their clients, by server, incarnation and request number.
         self._waiting: dict[tuple[str, int, int], tuple[SimulatedClient, _Request]] = {}
         self._answers: dict[tuple[str, int, int], Answer] = {}
 

@@ -313,7 +313,7 @@ def test_nothing_is_lost_while_a_majority_of_disks_lives(seed: int) -> None:
 
 
 def may_lose(nodes: Nodes, name: str) -> bool:
-    """Return whether a majority of the voters' disks is there without that of one node."""
+    """Return whether a majority of the voters' disks remains without one node's disk."""
     rafts = [store.raft for each in nodes.running if (store := nodes.node(each).store)]
     newest = max(rafts, key=lambda raft: raft.configuration_index, default=None)
     if newest is None or newest.configuration.is_joint:

@@ -64,7 +64,7 @@ class Suite:
         install: Installs the suite into a directory in the cache; raises `Unavailable`.
         run: Runs the suite, given that directory, an empty working directory, the side and the
             selection.
-        exceptions: The tests that are known to pass only with the original, with the reasons.
+        exceptions: The tests that are known to pass only upstream, with the reasons.
         patch: Source code that the installation compiles into the suite. If the code has changed,
             the suite is installed again.
     """
@@ -90,7 +90,7 @@ class Suite:
 class Comparison:
     """The results of one suite on both sides.
 
-    If `failures_only` is true, the original ran only the tests that Shoal did not pass.
+    If `failures_only` is true, the upstream server ran only the tests that Shoal did not pass.
     """
 
     suite: Suite
@@ -100,7 +100,7 @@ class Comparison:
 
     @property
     def regressions(self) -> list[str]:
-        """The tests that pass only with the original and are not known exceptions."""
+        """The tests that pass only upstream and are not known exceptions."""
         passed = {name for name, result in self.original.items() if result == "passed"}
         missed = {name for name in passed if self.shoal.get(name) != "passed"}
         return sorted(missed - self.suite.exceptions.keys())
@@ -128,7 +128,7 @@ def compare(
 ) -> Comparison:
     """Run a suite on both sides; the logs stay below `work`.
 
-    With `failures_only`, the original runs only the tests that Shoal did not pass.
+    With `failures_only`, the upstream server runs only the tests that Shoal did not pass.
     """
     directory = suite.installed()
 

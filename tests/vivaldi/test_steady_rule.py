@@ -169,7 +169,7 @@ def test_a_poisoned_node_recovers_without_a_reset() -> None:
 
 
 def test_a_node_that_was_dragged_away_finds_back() -> None:
-    # A thousand lies from one who also delays his answers, then honest peers again.
+    # A thousand false reports from a peer that also delays its responses, then honest peers.
     node = client(at=VICTIM)
     listen(node, at(-3.0, error=0.0), 6.0, 1000, "mallory")
     dragged = node.coordinate

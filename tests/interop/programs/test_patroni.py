@@ -64,7 +64,7 @@ def configuration(
 
 @pytest.fixture
 def directory() -> Iterator[Path]:
-    """Return a directory that PostgreSQL's user may use, which those of pytest aren't."""
+    """Return a directory that PostgreSQL's user can access, unlike pytest's directories."""
     with TemporaryDirectory(prefix="patroni-") as made:
         if USER:
             shutil.chown(made, **USER)

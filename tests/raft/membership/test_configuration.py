@@ -430,7 +430,7 @@ def test_simple_and_joint_changes_lead_to_the_same_configuration() -> None:
             for step in plan:
                 simply = simply.simple([step])
             jointly = start.enter_joint(plan).leave_joint()
-        except ChangeRefused:  # no voter would be left, at some point or in the end
+        except ChangeRefused:  # an intermediate or the final configuration has no voter
             continue
         compared += 1
 

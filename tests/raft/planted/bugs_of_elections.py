@@ -19,7 +19,7 @@ BUGS = (
     ),
     Bug(
         "impatient-voter",
-        "Who votes does not wait anew, and campaigns against the one that it voted for.",
+        "A voter does not reset its election timeout, and campaigns against its own candidate.",
         (Edit(_ELECTIONS + "on_request", "self.rearm()", "pass"),),
         ("test_paper::test_5_2_granting_a_vote_resets_the_election_timeout",),
     ),
@@ -178,7 +178,7 @@ BUGS = (
     ),
     Bug(
         "old-votes-count",
-        "A vote of an earlier term counts in the present one.",
+        "A vote of an earlier term counts in the current term.",
         (
             Edit(
                 _SERVER + "admit",
@@ -220,7 +220,7 @@ BUGS = (
     ),
     Bug(
         "learner-refuses-vote",
-        "Who takes itself for a learner refuses to vote, though it may have been promoted since "
+        "A server that considers itself a learner refuses to vote, though it may be promoted "
         "(etcd issue 10998): nobody can be elected.",
         (
             Edit(
@@ -235,7 +235,7 @@ BUGS = (
     ),
     Bug(
         "learner-campaigns",
-        "A learner campaigns: it raises terms for ever, without a chance.",
+        "A learner campaigns: it raises the term indefinitely and can never win.",
         (
             Edit(
                 _ELECTIONS + "is_promotable",
@@ -250,7 +250,7 @@ BUGS = (
     ),
     Bug(
         "pre-vote-in-own-term",
-        "The grant of a pre-vote carries the voter's term: stale to who asked, nobody is elected.",
+        "The grant of a pre-vote carries the voter's term: it looks stale, so no server wins.",
         (
             Edit(
                 _ELECTIONS + "answer",
@@ -294,8 +294,8 @@ BUGS = (
     ),
     Bug(
         "earlier-leader-unanswered",
-        "A leader of an earlier term gets no answer (etcd issue 8501): who was cut off in a later "
-        "term, and may not depose it, is out for good.",
+        "A leader of an earlier term gets no reply (etcd issue 8501): a server cut off in a later "
+        "term, and may not depose it, is excluded permanently.",
         (
             Edit(
                 _SERVER + "_answer_from_the_past",
@@ -377,7 +377,7 @@ BUGS = (
     ),
     Bug(
         "stale-timeout-now",
-        "A wish of a former leader to take over starts an election (hashicorp/raft).",
+        "A former leader's TimeoutNow starts an election (hashicorp/raft).",
         (
             Edit(
                 _SERVER + "admit",
@@ -416,7 +416,7 @@ BUGS = (
     ),
     Bug(
         "no-patience-after-restart",
-        "A server that restarts forgets that a leader may count on its patience for a lease.",
+        "A restarted server forgets that a leader may rely on its election timeout for a lease.",
         (
             Edit(
                 _ELECTIONS + "sticky_refusal",

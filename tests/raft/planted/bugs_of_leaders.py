@@ -88,7 +88,7 @@ BUGS = (
     ),
     Bug(
         "removed-leader-stays",
-        "A leader that is no voter any more goes on: its group is stuck with it.",
+        "A leader that is no longer a voter does not step down, which blocks its group.",
         (_STAYS,),
         (
             "server.test_changing::test_a_removed_leader_without_a_successor_also_steps_down",
@@ -302,7 +302,7 @@ BUGS = (
     ),
     Bug(
         "transfer-to-removed",
-        "A transfer goes on though its transferee was removed.",
+        "A transfer continues although its transferee was removed.",
         (
             Edit(
                 _LEADER + "on_configuration",
@@ -338,7 +338,7 @@ BUGS = (
     ),
     Bug(
         "leader-without-quorum",
-        "A leader that hears nobody goes on for ever.",
+        "A leader without quorum contact never steps down.",
         (
             Edit(
                 _LEADER + "handle_timeout",

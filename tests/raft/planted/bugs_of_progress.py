@@ -38,7 +38,7 @@ BUGS = (
     ),
     Bug(
         "early-entries-refused",
-        "Entries that overtake others are refused, and all that is under way is sent again.",
+        "Entries that overtake others are refused, and all entries in flight are sent again.",
         (
             Edit(
                 "raft.server.early_messages:EarlyMessages.keep",

@@ -15,7 +15,7 @@ _SERVER = "raft.server.server:Server."
 BUGS = (
     Bug(
         "commit-by-counting",
-        "Entries of earlier terms are committed by counting who has them (figure 8): another "
+        "Entries of earlier terms are committed by counting replicas (figure 8): another "
         "leader may still replace them.",
         (
             Edit(
@@ -248,7 +248,7 @@ BUGS = (
     ),
     Bug(
         "window-without-limit",
-        "The number of messages under way has no limit.",
+        "The number of messages in flight has no limit.",
         (
             Edit(
                 _REPLICATION + "_next_entries",

@@ -37,7 +37,7 @@ BUGS = (
     ),
     Bug(
         "earlier-terms-are-heard",
-        "What was sent in an earlier term is taken as if it were of the present one.",
+        "A message from an earlier term is handled as if it had the current term.",
         (
             Edit(
                 _SERVER + "admit",
@@ -102,7 +102,7 @@ BUGS = (
     ),
     Bug(
         "leader-not-named",
-        "Who does not lead keeps to itself who does.",
+        "A follower does not report which server is the leader.",
         (Edit("raft.raft:Raft.propose", "raise NotLeader(core.leader)", "raise NotLeader"),),
         ("test_scenarios_progress::test_a_follower_drops_a_proposal_and_names_the_leader",),
     ),
@@ -119,7 +119,7 @@ BUGS = (
     ),
     Bug(
         "removed-without-a-word",
-        "Who is removed and has everything never learns that it is: it campaigns for ever.",
+        "An up-to-date server never learns of its removal, and campaigns indefinitely.",
         (Edit(_REPLICATION + "update_members", "self._say_goodbye(peer, peer.match)", "pass"),),
         ("test_scenarios_progress::test_an_up_to_date_server_learns_of_its_removal_immediately",),
     ),
@@ -148,7 +148,7 @@ BUGS = (
     ),
     Bug(
         "added-twice-is-removed",
-        "Who is added again is gone.",
+        "Adding an existing member again removes it.",
         (
             Edit(
                 _CONFIGURATION + "simple",

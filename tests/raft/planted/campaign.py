@@ -39,8 +39,8 @@ NO_BUG = Bug("none", "No bug: nothing may fail.", (), ())
 
 #: The theme of runs that look for lacking progress, not for lacking safety.
 STEADY = "steady"
-#: What random runs take in turn: that one, and those of `raft.testing.mixes`, with those that hunt
-#: leaders first.
+#: The themes that random runs cycle through: `STEADY`, then themes of `raft.testing.mixes`,
+#: starting with the themes that target leaders.
 THEMES = (STEADY, "leaders", "tiny", "members", "readers", "disks", "snapshots", "calm", "plain")
 #: Inputs of machines in one random run.
 STEPS = 2500

@@ -63,7 +63,7 @@ def test_a_vote_request_is_sent_only_when_term_vote_and_log_are_durable() -> Non
 def test_a_pre_vote_request_needs_no_disk() -> None:
     server = machine("a", config=Config(check_quorum=False))
     server.receive(append(1, prev=(1, 1), term=1), 0.0)
-    assert of(Persist, drain(server))  # and it stays under way
+    assert of(Persist, drain(server))  # the write stays pending
 
     server.campaign(0.0)
 

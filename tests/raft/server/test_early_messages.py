@@ -13,7 +13,7 @@ PLAIN = Config(pre_vote=False, check_quorum=False, inflight_messages_max=3)
 
 
 def follower(config: Config = PLAIN) -> Raft:
-    """Return a follower with two entries, whose log agrees with that of its leader of term 2."""
+    """Return a follower with two entries that match the log of its term 2 leader."""
     server = machine("a", terms=[2], config=config)
     server.receive(AppendEntries("a", "b", 2, 2, 2), 0.0)
     drain(server)

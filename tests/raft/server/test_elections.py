@@ -342,7 +342,7 @@ def test_a_campaign_without_responses_is_reported_and_repeated() -> None:
     assert (server.role, server.term) == (Role.CANDIDATE, 3)
 
 
-# --- who may campaign
+# --- eligibility to campaign
 
 
 def test_a_server_without_a_configuration_waits() -> None:

@@ -367,7 +367,7 @@ def test_a_server_that_lost_its_vote_does_not_vote_again_in_that_term() -> None:
 def test_a_server_that_lost_its_vote_assumes_that_it_voted(
     vote: str | None, forgets: bool, expected: str
 ) -> None:
-    """For whom does not matter: but one that it does remember is never another."""
+    """The assumed candidate is arbitrary, but a remembered vote is never replaced."""
     server = machine("c", term=2, vote=vote)
     server.receive(Heartbeat("c", "a", 2, commit=1, match=4), 0.0)
     learner = Configuration(voters=("a", "b"), learners=("c",))

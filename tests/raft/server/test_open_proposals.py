@@ -38,7 +38,7 @@ def test_an_entry_that_the_next_leader_removes_may_be_committed_by_a_later_leade
     assert servers["a"].term_at(ids.index) != ids.term
     servers.network.clear()
 
-    # c, whose log is as up to date as those of d and e, is elected and commits it after all.
+    # c's log is as up to date as d's and e's, so c is elected and commits the command.
     servers.heal()
     servers.isolate("b")
     for _ in range(2):

@@ -302,7 +302,7 @@ def test_an_up_to_date_follower_waits_for_nothing() -> None:
     assert leader().status().peers[0].waiting_for == ""
 
 
-# --- commit news
+# --- commit notifications
 
 
 def test_a_follower_with_an_entry_is_notified_of_its_commit() -> None:

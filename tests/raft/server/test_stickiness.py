@@ -167,7 +167,7 @@ def test_a_later_leader_deposes_an_earlier_one_that_comes_back() -> None:
     assert (changed.role, changed.cause) == (Role.FOLLOWER, Cause.HIGHER_TERM)
 
 
-# --- patience that leases build on
+# --- timeouts that leases depend on
 
 
 LEASES = Config(lease_reads=True)

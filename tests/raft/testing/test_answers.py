@@ -12,7 +12,7 @@ from raft.testing.answers import Answers
 
 
 class Counter:
-    """Counts all commands, and those of guests; returns the latter."""
+    """Counts all commands and `guest` commands, and returns the number of `guest` commands."""
 
     def __init__(self) -> None:
         self.count = self.guests = 0
@@ -102,7 +102,7 @@ def test_objects_that_equal_only_themselves_are_not_compared() -> None:
     assert answers.differ("n2", 1, object()) == ""
 
 
-# --- composites, which apply entries by themselves
+# --- combined state machines, which apply their own entries
 
 
 class Composite:
