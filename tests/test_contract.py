@@ -533,7 +533,7 @@ def test_a_query_that_draws_from_the_machines_rng_is_named() -> None:
         battery(QueryDraws).check(LOG)
 
 
-# --- what the battery needs to be told
+# --- the configuration that the contract checks need
 
 
 class RendersLate(Beacon):

@@ -45,7 +45,7 @@ def node(index: int, incarnation: int = 1) -> Node:
 
 def machine(members: int, keyring: Keyring | None = None) -> Memberlist:
     """Return a quiet machine that knows so many members."""
-    # As gossip had told of them: a record that a decoded message stands for is recognised at once.
+    # Decode the records as gossip would, so that they are recognised immediately.
     known = [intern(node(index)) for index in range(2, members + 1)]
     config = Config.lan(compression=False, members_max=200_000)
     result = Memberlist(
@@ -57,7 +57,7 @@ def machine(members: int, keyring: Keyring | None = None) -> Memberlist:
         keyring=keyring,
         known=known,
     )
-    for tick in range(1, 60):  # until the own alive message is told
+    for tick in range(1, 60):  # until its own alive message is gossiped
         result.handle_timeout(tick * 0.05)
         for sent in outputs(result):
             if isinstance(sent, SendDatagram) and b"SeqNo" in sent.data:

@@ -311,7 +311,7 @@ def test_a_query_is_filtered(one: Agent, flags: list[str], acks: set[str]) -> No
 
 
 def test_a_query_with_an_invalid_expression_matches_no_member(one: Agent) -> None:
-    """Theirs asks all the same and waits for nobody; ours says so at once."""
+    """Serf sends the query and waits in vain; Shoal reports the problem immediately."""
     answer = one.cli("query", "-format=json", "-timeout=1s", "-tag=role=(", "load")
 
     if isinstance(one, OurAgent):

@@ -34,7 +34,7 @@ def contender(tmp_path_factory):
 
 
 @pytest.mark.parametrize("recipe", ["lock", "elect"])
-def test_holds_alternate_with_those_of_go(etcd, contender, recipe):
+def test_ownership_alternates_with_the_go_client(etcd, contender, recipe):
     address, name = format_address(etcd.address), f"go-{recipe}"
     log = f"log-{name}"
     with shoal.sync.connect(f"etcd://{address}") as store, shoal.sync.timeout(60):

@@ -66,7 +66,7 @@ def test_a_live_watch_receives_the_same_responses(
                     # What etcd has not sent before a compaction loses its previous values.
                     expected += [next(answers) for _ in polled(prompt)]
                     assert ours.compact(ours.revision) == real.compact(ours.revision)
-            # The last change shows that there was nothing else to tell before.
+            # The last change shows that no other event preceded it.
             last = PutRequest(request.key, b"last")
             assert call(ours, last) == real.call(last)
             actual += polled(stream)

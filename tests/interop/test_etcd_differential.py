@@ -201,7 +201,7 @@ def test_every_answer_is_etcds(etcd: servers.Etcd, log: list[Step], prelude: boo
 
 
 def events_of(responses: Iterable[WatchResponse], lost_at: int) -> list[WatchEvent | int]:
-    """Return what a watch was told, and the compacted revision if that ended it.
+    """Return a watch's events, and the compacted revision if compaction ended the watch.
 
     Deletions at `lost_at` are left out: etcd 3.4 loses them if it was compacted there.
     """

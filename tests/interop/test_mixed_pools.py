@@ -30,7 +30,7 @@ NEW_KEY = bytes(range(1, 33))
 def pool(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Pool]:
-    """Everybody, for tests that leave them as they are."""
+    """A pool of all members, for tests that do not modify it."""
     required(SERF, "serf", "serf")
     pool = Pool(tmp_path_factory.mktemp(str(request.param)))
     settings = ENCRYPTION[request.param]
@@ -109,7 +109,7 @@ def test_events_from_both_kinds_of_agent_reach_every_member_once(pool: Pool) -> 
 
 
 def test_events_are_coalesced_everywhere(pool: Pool) -> None:
-    """Only the newest of a name is told, if they come within a second of each other."""
+    """Of events with one name that arrive within a second, only the newest is delivered."""
     listeners = pool.listen("user")
 
     for name in STARTERS:
@@ -121,7 +121,7 @@ def test_events_are_coalesced_everywhere(pool: Pool) -> None:
     newest = {(f"by {name}", b"19") for name in STARTERS}
     for listener in listeners.values():
         until(lambda listener=listener: newest <= set(listener.events()))  # type: ignore[misc]
-        # On a busy machine they take several seconds, and the newest of each is told.
+        # On a busy host they span several seconds, and each second's newest is delivered.
         assert len(listener.events()) < 20
 
 

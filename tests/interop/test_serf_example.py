@@ -18,7 +18,7 @@ KEY = bytes(range(16))
 
 @pytest.mark.parametrize("key", [None, KEY], ids=["plain", "AES-128"])
 def test_the_main_job_is_a_good_guest(key: bytes | None, agent: StartAgent) -> None:
-    """Its members show as alive with tags, then as left; the agent has nothing to complain of."""
+    """Its members show as alive with tags, then as left; the agent logs no errors."""
     them = agent("them", key=key)
     script = str(REPOSITORY / "examples" / "cluster.py")
     line = [sys.executable, script, "--members=2", f"--join={text(them.address)}"]

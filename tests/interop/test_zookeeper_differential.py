@@ -131,7 +131,7 @@ PRELUDE: tuple[Step, ...] = (
     ("create", CreateRequest("/a/e", b"", CreateMode.EPHEMERAL)),
 )
 
-#: Sessions at once.
+#: The number of concurrent sessions.
 SESSIONS_MAX = 3
 
 
@@ -168,7 +168,7 @@ def does(session: Session | RealSession, step: Step) -> object:
 
 
 def comparable(answer: Any, step: Step) -> Any:
-    """Leave out times, which are the server's own, and the stats that no multi tells."""
+    """Omit server-specific times, and the stats that a multi does not return."""
     match answer:
         case Stat():
             return attrs.evolve(answer, ctime=0, mtime=0)
@@ -222,7 +222,7 @@ class Pair:
         real.close()
 
     def events(self) -> Iterator[tuple[list[WatchedEvent], list[WatchedEvent]]]:
-        """Yield what each session is told, by ours and by the real one."""
+        """Yield each session's notifications from Shoal and from ZooKeeper."""
         for ours, real in self.sessions:
             yield polled(ours), real.events()
 

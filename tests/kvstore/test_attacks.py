@@ -171,7 +171,7 @@ def test_a_message_costs_memory_in_proportion_to_its_bytes(elements: bytes) -> N
 
 
 # What a value in a row is replaced by. Counters at their very end are left out: a store that
-# goes on from there tells numbers that none reads.
+# continues from there produces numbers that no store can read.
 ODD = [None, True, 1.5, 0, 1, -1, 9, 1000, 2**31, 2**64 - 1, 2**64, "", "a", "web/", "web/a", "s1",
        "\0", "\ud800", "x" * 5000, b"", b"x", ()]  # fmt: skip
 
@@ -346,7 +346,7 @@ def test_finished_work_leaves_no_state_behind(seed: int) -> None:
 
 
 def test_a_compressed_snapshot_costs_memory_in_proportion_to_its_bytes() -> None:
-    # One row that goes on from frame to frame, each of them nothing but zeros.
+    # One row that spans many frames, each containing only zeros.
     header = pack_list(sorted(Store().view().header.items()))
     zeros = zlib.compress(bytes(FRAME_SIZE_MAX), 9)
     stream = forged((1, 0, header), *[(2, COMPRESSED | CONTINUED, zeros)] * 500)
@@ -389,7 +389,7 @@ def test_a_watch_does_not_reveal_that_a_secret_changed() -> None:
 
     assert isinstance(batch, WatchBatch)
     assert [event.key for event in batch.events] == ["a/b"]
-    # What was told completely is known all the same.
+    # The completely received parts are still available.
     assert hub.progress(secret) == hub.progress(everything) == 3
 
 

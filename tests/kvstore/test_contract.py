@@ -74,7 +74,7 @@ print(sha256(b"".join(SnapshotWriter(store.view()))).hexdigest())
 
 
 def run(store: Store, log: list[LogEntry]) -> list[object]:
-    """Apply a log and return what it told."""
+    """Apply a log and return the outputs."""
     told: list[object] = []
     for command, now, actor in log:
         applied = store.apply(command, now=now, actor=actor)
@@ -276,7 +276,7 @@ def test_c15_retained_state_is_bounded(log: list[LogEntry]) -> None:
 
 
 def play(store: Store, polled: list[bool], seed: int) -> list[str]:
-    """Drive a hub and return what its watches told, watch by watch, whenever they are polled."""
+    """Drive a hub and return each watch's events, regardless of when it is polled."""
     rng = Random(seed)
     hub = Watches(store)
     specs = [

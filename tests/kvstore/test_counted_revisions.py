@@ -59,7 +59,7 @@ def test_a_read_reports_a_revision_from_whose_next_one_no_change_is_missed() -> 
     before, _, after = txn.results
     assert isinstance(before, RangeOk)
     assert isinstance(after, RangeOk)
-    # The revision of the transaction is certain only when it is over.
+    # The transaction's revision is known only when the transaction has finished.
     assert (before.revision, after.revision, after.index) == (2, 2, 2)
     assert len(after.entries) == 2
     assert store.revision == 3
@@ -109,7 +109,7 @@ def test_each_session_that_ends_has_a_revision() -> None:
 
 
 def test_a_transaction_that_undoes_its_own_write_still_consumes_a_revision() -> None:
-    """Otherwise the next change would get a revision that somebody was already told."""
+    """Otherwise the next change would reuse a revision that a client has already seen."""
     store = made(Put("a", b"1"), store=Store(COUNTED))
 
     result = done(store, Txn(then=(Put("a", b"2"), Put("a", b"1"))), TxnOk)

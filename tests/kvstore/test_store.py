@@ -204,7 +204,7 @@ def test_an_applied_result_reports_its_changes() -> None:
 # --- queries
 
 
-def test_a_query_answers_as_the_command_would_without_a_place_in_the_log() -> None:
+def test_a_query_returns_the_commands_result_without_a_log_entry() -> None:
     store = made(Put("a", b"1"), Put("b"))
 
     assert isinstance(store.query(Get("a")), GetOk)
@@ -433,7 +433,7 @@ def test_every_revision_can_be_read_back_as_it_was(seed: int) -> None:
         store.check_invariants()
 
 
-def test_changes_replayed_from_any_revision_lead_to_the_present(seed: int) -> None:
+def test_changes_replayed_from_any_revision_lead_to_the_current_state(seed: int) -> None:
     rng = Random(seed)
     store = Store(Config(history_changes=None))
     for _ in range(200):

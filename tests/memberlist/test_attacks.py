@@ -57,7 +57,7 @@ def entries(count: int, body: bytes) -> bytes:
 
 
 def cpu_seconds(action: Callable[[], object]) -> float:
-    """Return the processor time that an action takes, at the best of three tries."""
+    """Return an action's CPU time, as the minimum of three runs."""
     times = []
     for _ in range(3):
         begun = time.process_time()

@@ -67,7 +67,7 @@ def test_the_last_transmit_reports_the_broadcast_as_finished() -> None:
     assert [(b.number, b.transmits, b.queued) for b in finished] == [(7, 2, False)]
 
 
-# --- who goes first --------------------------------------------------------------------------
+# --- transmission order ----------------------------------------------------------------------
 
 
 def test_the_largest_that_fits_goes_first() -> None:
@@ -293,7 +293,7 @@ class Model:
     """A simple reference model: one list, sorted again for each message.
 
     Among equally sent messages of a size the newest goes first. Deviation from memberlist:
-    newest is who came to this number of transmits last, not who has the highest number.
+    the newest is the last to reach this transmit count, not the one with the highest number.
     """
 
     def __init__(self) -> None:

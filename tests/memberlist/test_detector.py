@@ -56,7 +56,7 @@ from tests.memberlist.vocabulary import (
     timeline,
 )
 
-# --- when and whom ---------------------------------------------------------------------------
+# --- probe timing and targets ----------------------------------------------------------------
 
 
 def test_the_first_probe_comes_at_a_random_part_of_the_period() -> None:
@@ -328,7 +328,7 @@ def test_the_application_may_spare_members_the_stream_ping() -> None:
 
 
 def suspected_probe(**changes: Any) -> tuple[Memberlist, Probed]:
-    """Return a prober whose first probe goes to c, whom b suspects."""
+    """Return a prober whose first probe goes to c, which b suspects."""
     for seed in range(100):
         a = prober(seed=seed, **changes)
         hears(a, suspect("c", 3, by="b"), now=0.0)

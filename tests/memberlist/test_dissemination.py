@@ -136,7 +136,7 @@ def test_dead_members_get_gossip_for_a_while_and_left_members_never() -> None:
 
 
 def test_dead_members_get_no_gossip_after_gossip_to_the_dead_time() -> None:
-    # Its reaping is due at the same moment; a broadcast just before is told to the living only.
+    # Its reaping is due at the same time; a broadcast just before goes only to live members.
     a = machine("a", knows="bc", **TALKING, gossip_to_the_dead_time=30.0)
     hears(a, suspect("c", by="b"), source="b", now=0.0)
     hears(a, dead("c", by="b"), source="b", now=2.0)
@@ -205,7 +205,7 @@ def test_an_update_too_large_for_any_packet_is_counted_and_not_gossiped() -> Non
     assert a.stats.rejected == {"too-large-to-gossip": 1}
 
 
-# --- news beside other messages --------------------------------------------------------------
+# --- piggybacked gossip ----------------------------------------------------------------------
 
 
 def test_an_ack_carries_updates_in_the_same_packet() -> None:
@@ -228,7 +228,7 @@ def test_relayed_pings_and_probes_carry_updates_too() -> None:
     assert probed.messages[1:] == (User(b"hello"),)
 
 
-def test_a_packet_is_filled_but_for_what_would_not_fit() -> None:
+def test_a_packet_is_filled_with_all_messages_that_fit() -> None:
     a = machine("a", knows="b", datagram_size=1400)
     for size in (300, 301, 302, 303, 304):
         a.broadcast(bytes(size), 1.0)
@@ -319,7 +319,7 @@ def test_checksums_are_sent_only_to_members_that_support_them() -> None:
         outputs.append((output.to, output.data[0]) if isinstance(output, SendDatagram) else output)
 
     assert sorted(of(tuple, outputs)) == [
-        (address("b"), 8),  # to an address: nobody says who is there
+        (address("b"), 8),  # sent to an address, without a member name
         (address("b"), 12),
         (address("b"), 12),
         (address("c"), 8),
@@ -511,7 +511,7 @@ def test_membership_does_not_starve_under_a_flood_of_broadcasts() -> None:
 
 
 @pytest.mark.parametrize(("share", "users_first"), [(0.0, 0), (0.25, 5), (0.5, 10), (1.0, 20)])
-def test_the_share_says_how_often_broadcasts_go_first(share: float, users_first: int) -> None:
+def test_the_share_sets_how_often_broadcasts_go_first(share: float, users_first: int) -> None:
     a = machine("a", knows="b", user_broadcast_share=share)
     for _ in range(1000):
         a.broadcast(bytes(1000), 0.0)

@@ -266,7 +266,7 @@ def test_a_push_pull_is_answered_with_the_state_from_before_the_merge() -> None:
     ]
 
 
-def test_a_push_pull_that_is_no_join_asks_nobodys_leave() -> None:
+def test_a_push_pull_that_is_not_a_join_skips_the_merge_check() -> None:
     options = {"user_state": lambda join: b"join" if join else b"", "accept_merge": lambda _: False}
     a = machine("a", options=options)
     stream = accepts(a, now=1.0)

@@ -55,7 +55,7 @@ def healer(*, knows: str = "", **changes: Any) -> Memberlist:
 
 
 def searches(machine: Memberlist, until: float) -> list[tuple[float, str | Address]]:
-    """Return when a member asked for whom by name, or opened a stream to where; nobody answers."""
+    """Return the time and target (name or address) of each unanswered reconnection attempt."""
     tried: list[tuple[float, str | Address]] = []
     while (due := machine.next_timeout()) is not None and due <= until:
         machine.handle_timeout(due)
@@ -632,7 +632,7 @@ def test_halves_that_forgot_each_other_come_together_only_by_healing(healing: bo
 
 
 def test_healing_asks_for_members_and_does_not_resurrect_the_dead() -> None:
-    # The other side still tells of c as it was when it died.
+    # The other side still gossips c's state from when c died.
     a = healer(knows="bcd")
     hears(a, *killed("c", 1, by="b"), now=0.0)
     hears(a, *killed("d", 1, by="b"), now=10.0)

@@ -77,7 +77,7 @@ def test_a_leave_that_is_fully_gossiped_at_its_timeout_counts_as_announced() -> 
     a = machine("a", knows="bcd", gossip_interval=0.2, retransmit_mult=1, **IDLE)
     a.leave(1.0, timeout=0.5)
 
-    a.handle_timeout(100.0)  # Late: the farewell is told and the timeout is due at once.
+    a.handle_timeout(100.0)  # Late: the leave message and the timeout are both due.
 
     assert of(MemberlistLeft, drain(a)) == [MemberlistLeft(told=True)]
 

@@ -158,7 +158,7 @@ def test_a_helpers_nack_is_back_before_the_period_ends(preset: str) -> None:
 def live_beside_a_dead_peer(
     a: Memberlist, until: float, *, dead_one: str, nack_after: float, rtt: float
 ) -> list[Any]:
-    """Run `a` among neighbours who answer after `rtt`; helpers say nack after a time besides."""
+    """Run `a` among neighbours that respond after `rtt`; helpers also send a delayed nack."""
     mail: list[tuple[float, int, str, Any]] = []
     outputs: list[Any] = []
     names = {address(name): name for name in "abcdefgh"}

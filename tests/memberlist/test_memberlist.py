@@ -254,10 +254,10 @@ def test_gossip_attached_to_a_ping_for_another_name_is_ignored() -> None:
 
 
 def test_gossip_attached_to_the_ack_of_another_members_ping_is_ignored() -> None:
-    """A member that slept answers who had our address before."""
+    """A member that was suspended responds to the previous owner of our address."""
     a = machine("a", knows="b")
     ours = next_probe(a)
-    run(a, ours.at + 5.0)  # An ack may come late, with news that count.
+    run(a, ours.at + 5.0)  # A late ack may carry valid gossip.
 
     assert hears(a, ack(ours.sequence - 1), alive("m"), now=ours.at + 5.0) == []
     assert hears(a, ack(ours.sequence), alive("n"), now=ours.at + 5.0) == [MemberJoined(alive("n"))]
@@ -413,7 +413,7 @@ def test_a_pause_of_an_hour_suspects_no_member_and_fires_each_timer_once() -> No
     names = "bcdefgh"
     a = machine("a", knows=names, gossip_interval=0.2, push_pull_interval=30.0, heal_interval=60.0)
     members = a.members
-    asleep = next_probe(a).at  # A ping is under way when it falls asleep.
+    asleep = next_probe(a).at  # A ping is in flight when the member is suspended.
     a.broadcast(b"before", asleep)
     awake = asleep + 3600.0
 

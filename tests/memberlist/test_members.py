@@ -17,13 +17,13 @@ from tests.memberlist.vocabulary import node
 
 
 def table(*others: str | Node, seed: int = 1) -> MemberTable:
-    """Return the table of `a`, who knows these members."""
+    """Return the member table of `a`, containing the given members."""
     known = (node(other) if isinstance(other, str) else other for other in others)
     return MemberTable(node("a"), Roster(known), random.Random(seed))
 
 
 def probes(members: MemberTable, count: int) -> list[str | None]:
-    """Return whom the next probes go to."""
+    """Return the targets of the next probes."""
     picks = (members.next_probe() for _ in range(count))
     return [None if pick is None else pick.name for pick in picks]
 
@@ -151,7 +151,7 @@ def test_every_order_of_a_round_is_as_likely() -> None:
 def test_tables_that_share_an_order_probe_as_if_each_had_its_own(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """They share that of a large roster, and copy it when they have changed enough of it."""
+    """Tables share a large roster's probe order, and copy it after enough changes."""
 
     def history(shared_from: int) -> list[object]:
         monkeypatch.setattr("memberlist.members._SHARED_FROM", shared_from)
@@ -223,7 +223,7 @@ def test_a_newcomer_is_due_within_the_running_round_or_the_next(start: int) -> N
     assert "n7" in probes(members, 8)
 
 
-def test_a_newcomer_comes_at_a_random_place() -> None:
+def test_a_new_member_gets_a_random_position() -> None:
     places = set()
     for start in range(60):
         members = table(*"bcdef", seed=start)
@@ -247,7 +247,7 @@ def test_a_member_that_was_reaped_and_returns_is_in_the_rotation_once(start: int
 
 
 @pytest.mark.parametrize("start", range(20))
-def test_a_member_that_was_reaped_gives_up_its_place(start: int) -> None:
+def test_a_reaped_member_frees_its_position(start: int) -> None:
     members = table(*"bcdef", seed=start)
     probes(members, 2)
     members.remove("c")
@@ -260,7 +260,7 @@ def test_a_member_that_was_reaped_gives_up_its_place(start: int) -> None:
 
 
 def test_reaping_many_members_skips_none_in_the_current_round() -> None:
-    """The rotation is cleaned when most of it is gone: who was due in this round still is."""
+    """Compacting the probe order keeps the members that are still due in this round."""
     others = [f"n{number}" for number in range(100, 300)]
     members = table(*others)
     probed = set(probes(members, 100))

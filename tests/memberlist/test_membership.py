@@ -93,7 +93,7 @@ def test_a_newer_alive_without_changes_is_only_passed_on() -> None:
     "newer", [alive("b", 2, meta=b"x"), alive("b", 2, versions=bytes([1, 4, 2, 0, 0, 0]))]
 )
 def test_changed_metadata_or_versions_are_one_update(newer: Node) -> None:
-    """memberlist tells of metadata only."""
+    """memberlist reports only metadata changes."""
     a = listener()
 
     assert hears(a, newer, now=1.0) == [MemberUpdated(newer, node("b", 1))]
@@ -351,7 +351,7 @@ def test_a_member_is_dead_when_its_suspicion_expires_and_not_before(
 
 
 def test_a_confirmation_past_the_shortened_deadline_ends_the_suspicion() -> None:
-    """The machine is woken late: the second voice comes when the time for it is over already."""
+    """The timer fires late: the confirmation arrives after the shortened deadline."""
     a = listener()
     hears(a, suspect("c", by="b"), suspect("c", by="d"), now=1.0)
     why = evidence("b", "d", "e", since=1.0, timeout=4.0)
@@ -522,7 +522,7 @@ def test_two_members_never_answer_each_other_without_end() -> None:
 
 
 def packets_until_rest(theirs: int, ours: int, held: NodeState) -> int:
-    """Let b speak to a, who holds something of it, and count what they send each other."""
+    """Let b contact a, which has a record of b, and count the packets that they exchange."""
     a = machine("a", knows=[node("b", ours)])
     if held is not ALIVE:
         claims: dict[NodeState, Message] = {

@@ -197,7 +197,7 @@ def test_only_a_member_itself_raises_its_incarnation() -> None:
 
 
 def believed(held: tuple[NodeState, int], claim: Message) -> bool:
-    """Tell whether a claim changes what a machine holds of c."""
+    """Return whether a claim changes a member's record of c."""
     state, incarnation = held
     a = machine("a", knows=["b", node("c", incarnation)])
     before: dict[NodeState, Sequence[Message]] = {
@@ -257,7 +257,7 @@ def test_every_member_is_pinged_within_two_rounds() -> None:
         assert sorted(order[start : start + 5]) == list("bcdef")
 
 
-def test_a_new_member_is_inserted_at_a_random_place() -> None:
+def test_a_new_member_is_inserted_at_a_random_position() -> None:
     """SWIM 4.3: "inserted in the membership list at a position [...] chosen uniformly"."""
     places = []
     for seed in range(60):
@@ -307,7 +307,7 @@ def test_the_multiplier_saturates_on_both_sides() -> None:
 
 
 def test_a_failed_probe_is_a_sign_of_bad_health() -> None:
-    """Lifeguard, LHA-Probe: failed probe +1 (here with nobody who could say nack)."""
+    """Lifeguard, LHA-Probe: failed probe +1 (here no member could send a nack)."""
     a = machine("a", knows="b")
     probe = next_probe(a)
 

@@ -382,7 +382,7 @@ class Cluster(RuleBasedStateMachine):
     @invariant()
     def an_incarnation_never_goes_back(self) -> None:
         for member in self.members.values():
-            if member.is_over:  # Who was gone is forgotten at the end.
+            if member.is_over:  # A stopped member forgets the members that were gone.
                 self.incarnations = {
                     pair: highest
                     for pair, highest in self.incarnations.items()
@@ -403,7 +403,7 @@ class Cluster(RuleBasedStateMachine):
                     assert node.address == address(name)
 
     def teardown(self) -> None:
-        """In peace, those who run find each other again, and every promise has been kept."""
+        """Without faults, the running members converge and every guarantee holds."""
         if not self.members:
             return
         self.packets.clear()

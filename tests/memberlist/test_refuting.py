@@ -65,7 +65,7 @@ EVENTS = (
     ("claim", "word"), [(suspect("a", 1, by="b"), "suspect"), (dead("a", 1, by="b"), "dead")]
 )
 def test_claims_against_the_local_member_are_refuted(claim: Message, word: str) -> None:
-    """SWIM 4.2: a newer incarnation, to the accuser at once and to everybody by gossip."""
+    """SWIM 4.2: a newer incarnation is sent directly to the claim's sender, and gossiped."""
     a = listener()
 
     assert hears(a, claim, now=1.0) == [

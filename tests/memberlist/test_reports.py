@@ -59,7 +59,7 @@ def test_a_member_reachable_only_by_stream_is_reported_at_each_probe() -> None:
     assert cluster.converged()
 
 
-# --- an address where nobody reaches us ------------------------------------------------------
+# --- an unreachable advertised address -------------------------------------------------------
 
 
 def announcing_nowhere(birth: Birth) -> Memberlist:
@@ -215,7 +215,7 @@ def test_a_longer_address_must_leave_room_for_the_metadata() -> None:
 # --- a seed that is full ---------------------------------------------------------------------
 
 
-def test_a_seed_that_is_full_says_so() -> None:
+def test_a_seed_reports_that_it_is_full() -> None:
     cluster = Cluster(seed=1, config=Config.lan(streams_max=1), latency=(0.01, 0.01))
     for name in ("n1", "n2", "n3"):
         cluster.add(name)

@@ -13,7 +13,7 @@ from tests.memberlist.vocabulary import node
 
 
 def learned(nodes: list[Node], seed: int = 1) -> MemberTable:
-    """Return the table of `a`, who learned of these members one after the other."""
+    """Return the member table of `a` after adding the given members one by one."""
     members = MemberTable(node("a"), NOBODY, random.Random(seed))
     members.add(nodes)
     members.settle()

@@ -79,7 +79,7 @@ def test_missing_versions_impose_no_constraint() -> None:
         (protocol(1, 5, 2), True, True, True),
     ],
 )
-def test_a_peer_understands_what_its_maximum_says(
+def test_a_peers_maximum_version_determines_what_it_understands(
     versions: bytes, stream_ping: bool, nack: bool, crc: bool
 ) -> None:
     assert supports_stream_ping(versions) == stream_ping

@@ -62,13 +62,13 @@ QUIET: dict[str, Any] = {
     "compression": False,
 }
 
-#: The versions that a member of default configuration announces, and those of older ones.
+#: The protocol versions announced with the default configuration, and by older members.
 VERSIONS = Config.lan().versions
 WITHOUT_CRC = bytes([1, 4, 2, 0, 0, 0])
 WITHOUT_NACK = bytes([1, 3, 2, 0, 0, 0])
 WITHOUT_STREAM_PING = bytes([1, 2, 2, 0, 0, 0])
 
-#: Not even the failure detector runs: nothing happens by itself.
+#: Disables even the failure detector, so that nothing happens without an input.
 IDLE: dict[str, Any] = {"probe_interval": 1e6}
 
 TOP = INCARNATION_MAX
@@ -77,7 +77,7 @@ TOP = INCARNATION_MAX
 ELSEWHERE = ("10.9.9.9", 7946)
 
 
-# --- who -------------------------------------------------------------------------------------
+# --- members ---------------------------------------------------------------------------------
 
 
 def address(name: str) -> Address:

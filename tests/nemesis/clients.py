@@ -19,7 +19,7 @@ LOCK = "lock"
 #: Seconds that a lock outlives its holder, and those that a client keeps it.
 TTL, HOLDING = 2.0, 0.5
 
-#: The most seconds between two requests of one client.
+#: The maximum time between two requests of one client, in seconds.
 PAUSE = 0.15
 
 

@@ -54,7 +54,7 @@ def _repeat_fencing(history: History) -> History:
 
 
 def _miss_change(history: History) -> History:
-    """A watch leaves out a change that another told."""
+    """A watch omits a change that another watch reported."""
     longest = max(history.watches, key=len)
     middle = len(longest) // 2
     shorter = longest[:middle] + longest[middle + 1 :]
@@ -62,7 +62,7 @@ def _miss_change(history: History) -> History:
 
 
 def _turn_back(history: History) -> History:
-    """A watch tells a change twice."""
+    """A watch reports a change twice."""
     longest = max(history.watches, key=len)
     return evolve(history, watches=(*history.watches, (*longest, longest[-1])))
 

@@ -93,7 +93,7 @@ def test_figure_8_an_entry_of_an_earlier_term_that_a_majority_has_can_still_be_r
         servers["a"].receive(AppendEntriesResponse("a", name, term, False, 2), servers.now)
     assert servers["a"].commit_index == 1
 
-    # (d): e is elected by the others, and its entry of term 3 takes the place.
+    # (d): e is elected by the others, and its entry of term 3 replaces the entry.
     servers.network.clear()
     servers.isolate("a")
     servers["e"].campaign(servers.now)
@@ -325,7 +325,7 @@ def test_old_and_new_configurations_never_decide_independently() -> None:
     config = Config(pre_vote=False, check_quorum=False, reuse_ids=True)
     servers = Servers(*FIVE, configuration=voters(*four), config=config)
     servers.elect("a")
-    # a adds e, which nobody hears of; b is elected and removes d.
+    # a adds e, but no other server receives the change; b is elected and removes d.
     servers.network.clear()
     servers["a"].change([AddVoter("e")], servers.now)
     servers.network.clear()

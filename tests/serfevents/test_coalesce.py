@@ -42,7 +42,7 @@ def test_repeated_changes_are_suppressed_except_for_updates() -> None:
     assert flushed(Change.JOIN) != []
 
 
-def test_the_member_is_reported_as_it_is_in_the_end() -> None:
+def test_the_members_final_state_is_reported() -> None:
     changes = MemberChanges()
 
     changes.add(Change.JOIN, member("a"))

@@ -90,7 +90,7 @@ def test_the_member_without_a_majority_stops(ours: int) -> None:
     assert a.next_timeout() is None
 
 
-def test_a_tie_is_no_majority() -> None:
+def test_a_tie_is_not_a_majority() -> None:
     a, question = voting()
 
     votes(a, question, ("b", address("a")), ("c", OTHER))

@@ -105,7 +105,7 @@ def test_a_leave_known_only_by_its_lamport_time_counts() -> None:
     assert status(a, "b") is LEAVING
 
 
-def test_a_newer_intent_takes_the_place_of_an_older_one_that_waits() -> None:
+def test_a_newer_intent_replaces_an_older_pending_one() -> None:
     a = machine(knows="b")
     hears(a, join("b", 4))
 
@@ -331,8 +331,8 @@ def test_a_pruned_member_that_is_alive_after_all_comes_back_with_its_next_change
     assert drain(a) == [changed(Change.JOIN, member("b", role="x"))]
 
 
-def test_an_older_leave_that_comes_late_does_not_take_the_place_of_a_prune() -> None:
-    """It would be passed on under the member's key, and the prune be told to nobody."""
+def test_a_late_older_leave_does_not_replace_a_prune() -> None:
+    """It would be rebroadcast under the member's key, and the prune would never be sent."""
     a = machine(knows="b")
     hears(a, leave("b", 5), now=0.0)
     a.member_left("b", 1.0)

@@ -124,7 +124,7 @@ def test_a_failed_member_that_left_after_all_has_left() -> None:
     assert a.statistics()["left"] == "1"
 
 
-def test_a_member_that_said_it_would_leave_and_is_dead_has_left() -> None:
+def test_a_dead_member_with_a_leave_intent_has_left() -> None:
     a = machine(knows="b")
     hears(a, leave("b", 5))
     drain(a)
@@ -146,7 +146,7 @@ def test_memberlist_events_about_the_local_or_unknown_members_are_ignored() -> N
     assert status(a, "a") is ALIVE
 
 
-def test_a_returning_member_is_alive_whatever_its_intents_said() -> None:
+def test_a_returning_member_is_alive_regardless_of_its_intents() -> None:
     a = machine(knows="b")
     hears(a, leave("b", 5))
     a.member_left("b", 1.0)

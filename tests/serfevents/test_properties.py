@@ -185,7 +185,7 @@ def test_intents_converge_from_any_state_to_the_true_statuses(
     """All members are alive, and every initial view converges to that."""
     cluster = {name: in_view(name, view) for name, view in zip("abcd", given_views, strict=True)}
 
-    # Twice everybody with everybody: once to hear of all intents, once of what was refuted.
+    # Two rounds of all-pairs exchanges: one spreads the intents, one the refutations.
     for one, two in pairs * 2:
         cluster[one].merge(cluster[two].state(), 0.0, join=False)
         cluster[two].merge(cluster[one].state(), 0.0, join=False)

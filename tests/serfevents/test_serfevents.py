@@ -502,7 +502,7 @@ def test_alive_and_not_alive_members_are_persisted() -> None:
 
 
 def test_a_member_that_is_pruned_alive_is_not_remembered_as_alive() -> None:
-    """Serf's snapshot goes on listing it."""
+    """Serf's snapshot still lists the member."""
     a = machine("a", knows="b", snapshot=True)
     a.force_leave("b", 0.0, prune=True)
 

@@ -37,7 +37,7 @@ KEY, OTHER = bytes(16), bytes([1] * 16)
 
 
 def cluster(members: int = 3, seed: int = 1, **options: Any) -> Cluster:
-    """Return members that know each other; what membership says arrives at once."""
+    """Return members that know each other; membership updates arrive immediately."""
     options.setdefault("news", AT_ONCE)
     made = Cluster(seed=seed, **options)
     made.start(members)
@@ -45,7 +45,7 @@ def cluster(members: int = 3, seed: int = 1, **options: Any) -> Cluster:
 
 
 def told(made: Cluster, name: str) -> list[str]:
-    """Return the names of the events that a member was told of."""
+    """Return the names of the events that a member received."""
     return [event.name for event in made.events(UserEventReceived, at=name)]
 
 
@@ -85,7 +85,7 @@ def test_each_is_sent_so_often_and_what_does_not_fit_waits() -> None:
     assert len(queue) == 0
 
 
-def test_a_newer_broadcast_of_one_key_takes_the_place_of_the_older() -> None:
+def test_a_newer_broadcast_replaces_an_older_one_with_the_same_key() -> None:
     queue = GossipQueue(4)
 
     assert queue.add(broadcast(1, b"old", key="k")) == 0
@@ -196,7 +196,7 @@ def test_a_gossip_that_was_scheduled_dies_with_its_member() -> None:
     made.run(60.0)
 
     assert told(made, "n2") == []
-    assert made.missing() == ""  # Nobody who is left knows of it.
+    assert made.missing() == ""  # No remaining member knows of it.
 
 
 def test_the_same_seed_is_the_same_run_and_another_is_another() -> None:
@@ -320,7 +320,7 @@ def test_a_join_that_reaches_no_seed_fails() -> None:
     assert made.beliefs("n3") == {"n3": "alive"}
 
 
-def test_a_crash_is_known_once_membership_says_so() -> None:
+def test_a_crash_is_known_once_membership_reports_it() -> None:
     made = cluster(3)
     made.crash("n3")
     assert made.disagreement() == "n1 has an unexpected status for n3: alive"
@@ -366,7 +366,7 @@ def test_a_leave_and_a_rejoin_are_reported_to_every_member() -> None:
     assert made.beliefs("n1")["n3"] == "left"
     made.notify(Report.FAILED, "n1", ["n3"])
     made.run(0.0)
-    assert "n1" in made.machines["n3"].alive  # Who has left isn't told of anything.
+    assert "n1" in made.machines["n3"].alive  # A member that has left gets no updates.
 
     made.call("n3", "rejoin")
     made.join("n3", "n1")

@@ -18,7 +18,7 @@ def cluster(members: int = 2, seed: int = 1, **options: Any) -> Cluster:
 
 
 def told(made: Cluster, name: str) -> int:
-    """Return how many events a member was told of."""
+    """Return how many events a member received."""
     return len(made.events(UserEventReceived, at=name))
 
 
@@ -102,7 +102,7 @@ def test_a_slow_member_is_late_in_both_directions_until_it_is_not() -> None:
     assert told(made, "n1") == 2
 
 
-def test_a_stopped_process_wakes_to_a_late_timeout_and_then_to_what_waited() -> None:
+def test_a_resumed_process_handles_its_late_timeout_and_then_its_queued_inputs() -> None:
     made = cluster(2)
     made.ask("n1", "load", b"", timeout=2.0)
     made.pause("n1")

@@ -346,7 +346,7 @@ def test_a_full_buffer_forgets_its_oldest_times() -> None:
     buffer.check_invariants()
 
 
-def test_a_large_event_may_take_the_place_of_all_others() -> None:
+def test_a_large_event_may_evict_all_others() -> None:
     buffer = EventBuffer(times=64, size_max=250)
     assert buffer.add(event("x", 20), 50) is NEW
 

@@ -65,7 +65,7 @@ Message = JoinIntent | LeaveIntent | UserEvent | Query | QueryResponse | Relay
 ALIVE, LEAVING, LEFT, FAILED = Status.ALIVE, Status.LEAVING, Status.LEFT, Status.FAILED
 
 
-# --- who -------------------------------------------------------------------------------------
+# --- members ---------------------------------------------------------------------------------
 
 
 def address(name: str) -> Address:

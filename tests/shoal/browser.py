@@ -21,7 +21,7 @@ from typing import IO, Any
 #: Pixels of the window.
 SIZE = (1200, 960)
 
-#: It is to open our pages, and to ask nobody else for anything.
+#: The browser must open only our pages and make no other requests.
 FLAGS = [
     "--headless=new",
     "--disable-gpu",

@@ -72,7 +72,7 @@ PATIENCE, BLOCKED = 1.0, 1.2
 
 
 async def until_answered(one: shoal.Node) -> None:
-    """Wait until the store has a leader, whom one call would not wait for."""
+    """Wait until the store has a leader, which may take longer than one call's timeout."""
     while True:
         with suppress(TimeoutError):
             await one.put("config", b"v1")

@@ -119,7 +119,7 @@ def test_a_callback_call_needs_no_task(engine: ThreadEngine) -> None:
 
 
 def test_read_only_calls_run_in_the_calling_thread(engine: ThreadEngine) -> None:
-    """Between two steps of the engine; while it is busy, by itself."""
+    """The call runs between two engine steps, or in the engine's thread if that is busy."""
     is_busy, may_end = threading.Event(), threading.Event()
 
     async def compute() -> None:

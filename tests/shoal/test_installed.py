@@ -21,7 +21,7 @@ ROOT = Path(__file__).parents[2]
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
-#: Without what a developer has set: an installed program finds everything by itself.
+#: Omits the developer's `PYTHONPATH`, which an installed program must not need.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
 
 #: Makes a wheel and a source archive, in the folder that follows.

@@ -49,7 +49,7 @@ class Machines:
         return take
 
     def settle(self) -> None:
-        """Carry frames until nobody has any."""
+        """Deliver frames until none is pending."""
         while sum(self._carry(name) for name in SERVERS if name not in self.dead):
             pass
 

@@ -51,7 +51,7 @@ async def next_of(events: Events, kind: type) -> Any:
 
 
 async def eventually(condition: Callable[[], bool]) -> None:
-    while not condition():  # noqa: ASYNC110 - of what no event tells
+    while not condition():  # noqa: ASYNC110 - no event signals this
         await asyncio.sleep(0.01)
 
 
@@ -530,7 +530,7 @@ def test_a_cancelled_call_is_forgotten() -> None:
 
 @pytest.mark.slow
 def test_a_restarted_member_gets_no_address_warning(caplog: pytest.LogCaptureFixture) -> None:
-    """The others say once that it is gone, which is no news; who hears it again is cut off."""
+    """One report of its failure is expected; only repeated reports mean it is unreachable."""
 
     async def story() -> None:
         async with member("a") as a:

@@ -65,7 +65,7 @@ def test_a_histogram_counts_all_values_up_to_each_bound() -> None:
     ]
 
 
-def test_quantiles_are_those_of_the_last_minute() -> None:
+def test_quantiles_cover_the_last_minute() -> None:
     now = 0.0
     recorder = Recorder({}, {"t": "Times."}, clock=lambda: now)
     recorder.observe("t", 1000.0)

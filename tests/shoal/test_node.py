@@ -30,7 +30,7 @@ CONSENSUS = raft.Config(election_timeout=0.5, heartbeat_interval=0.05)
 
 
 def play(story: Callable[[], Coroutine[Any, Any, None]]) -> None:
-    """Run a story to its end, and see that it leaves no task behind."""
+    """Run a scenario to completion, and check that it leaves no task behind."""
 
     async def watched() -> None:
         before = asyncio.all_tasks()
@@ -73,7 +73,7 @@ async def three(stack: AsyncExitStack, path: Path) -> list[Node]:
 
 @pytest.mark.parametrize("stale", [True, False])
 def test_a_read_loop_yields_to_other_tasks(tmp_path: Path, *, stale: bool) -> None:
-    """Though a server alone answers at once."""
+    """This holds even though a single server responds immediately."""
 
     async def story() -> None:
         async with node("n1", tmp_path) as one:

@@ -85,7 +85,7 @@ async def read_once(name: str, address: str, *others: str) -> None:
 def test_a_store_at_rest_survives_a_power_cut_after_its_voters_have_changed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Another disk than that of the change may be lost then."""
+    """A disk may then be lost on a different server than the one in the change."""
 
     def cut_power(world: World, lost: Host, seconds: float, start: Start) -> None:
         for host in world.programs():

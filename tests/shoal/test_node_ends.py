@@ -45,7 +45,7 @@ from tests.shoal.test_node import PATIENCE, node, play
 
 pytestmark = pytest.mark.real_time
 
-#: More turns of the event loop than a close takes when nothing holds up its threads.
+#: More event-loop iterations than a close takes when its threads are not blocked.
 TURNS = 200
 
 
@@ -257,7 +257,7 @@ def test_a_client_that_reads_no_responses_costs_little_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What does not fit is to be asked again."""
-    monkeypatch.setattr("shoal.node.wire.connection.SILENCE_MAX", PATIENCE)  # it reads in the end
+    monkeypatch.setattr("shoal.node.wire.connection.SILENCE_MAX", PATIENCE)  # it reads eventually
     count = 3 * BACKLOG_MAX // ANSWER_BYTES_MAX
 
     async def story() -> None:

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.real_time
 
 @define(eq=False)
 class Visitor:
-    """A connection, as the crowd sees it."""
+    """A connection, as the connection limiter sees it."""
 
     number: int = 0
     is_idle: bool = True

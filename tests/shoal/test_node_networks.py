@@ -46,7 +46,7 @@ def test_a_link_follows_its_server_to_another_address() -> None:
                 connection, _ = await loop.sock_accept(host)
                 stack.enter_context(connection)
                 assert await loop.sock_recv(connection, 99) == b"greeting " + message
-                places.pop(0)  # it moves; the old connection stays open, as that of a silent host
+                places.pop(0)  # it moves; the old connection stays open, as with a silent host
             link.end()
             await asyncio.sleep(0)
 

@@ -160,7 +160,7 @@ class Store(CoordinationAPI):
 
 
 def explore(story: Callable[[Backend], Awaitable[None]], runs: int) -> None:
-    """Play a story in many orders; nothing of it may be left at its end."""
+    """Run a scenario under many schedules, and check that it leaves nothing behind."""
 
     async def play() -> None:
         backend = Backend()

@@ -272,7 +272,7 @@ def test_unsafe_tls_settings_are_rejected(tmp_path: Path, tls: Any, said: str) -
         node("n1", tmp_path, tls=tls)
 
 
-# --- strangers -------------------------------------------------------------------------------
+# --- unauthenticated connections -------------------------------------------------------------
 
 
 @pytest.mark.slow
@@ -280,7 +280,7 @@ def test_unsafe_tls_settings_are_rejected(tmp_path: Path, tls: Any, said: str) -
 def test_unauthenticated_connections_do_not_block_clients(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: bytes
 ) -> None:
-    """Each of them has five seconds, and only some have a place at once."""
+    """Each connection has five seconds, and only a limited number are open at a time."""
     monkeypatch.setattr(limiter, "UNAUTHENTICATED_MAX", 50)
 
     async def visit(address: Address) -> None:

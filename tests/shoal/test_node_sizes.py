@@ -70,7 +70,7 @@ def test_values_may_be_as_large_as_the_node_allows(tmp_path: Path, *, compacted:
             if compacted:
                 await one.put("other", b"")
                 await one.delete("other")
-                while not machine.raft.snapshot:  # noqa: ASYNC110 - nothing tells of one
+                while not machine.raft.snapshot:  # noqa: ASYNC110 - no event signals a snapshot
                     await asyncio.sleep(0.01)
             async with node("n2", tmp_path, join=[where(one)], consensus=consensus) as two:
                 await copied(one, two)

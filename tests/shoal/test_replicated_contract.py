@@ -185,7 +185,7 @@ def test_a_leader_obeys_the_contract(log: list[Call]) -> None:
 
 @at_most(12)
 @given(logs(inputs, size_max=18, step_max=1.0))
-def test_a_server_alone_obeys_the_contract(log: list[Call]) -> None:
+def test_a_single_server_obeys_the_contract(log: list[Call]) -> None:
     battery(("a",)).check(log)
 
 

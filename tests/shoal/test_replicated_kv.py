@@ -62,7 +62,7 @@ def test_a_non_linearizable_history_is_judged_illegal(tmp_path: Path) -> None:
 
 
 class Served:
-    """One server that is a cluster by itself, as a process."""
+    """A single-server cluster, run as a process."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory

@@ -219,7 +219,7 @@ def test_everything_is_synced_before_it_is_reported(
         ("write", "watermark"),
         ("sync", "watermark"),
         ("sync", "directory"),
-        # The snapshot and its name, before the record that tells of it.
+        # The snapshot and its name, before the record that refers to it.
         ("write", ".snapshot"),
         ("sync", ".snapshot"),
         ("sync", "directory"),

@@ -279,7 +279,7 @@ def test_a_leave_can_be_called_off(seed: int) -> None:
     cluster.call("n2", "leave")
     cluster.run(0.05)
     cluster.call("n2", "rejoin")
-    cluster.run(60.0)  # until a full exchange, for those whom gossip missed
+    cluster.run(60.0)  # until a push/pull updates the members that gossip missed
 
     assert statuses(cluster, "n2") == ["alive"] * 5
     assert told(cluster, Left) == []

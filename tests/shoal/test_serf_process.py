@@ -170,7 +170,7 @@ def test_an_address_in_use_is_reported_in_one_line(start: Any) -> None:
     assert "==> Error starting RPC listener: " in third.said
 
 
-def test_help_is_no_error(start: Any) -> None:
+def test_help_is_not_an_error(start: Any) -> None:
     agent = start("-help", ready=False)
 
     assert agent.end() == 0

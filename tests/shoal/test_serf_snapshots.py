@@ -23,7 +23,7 @@ ADDRESS = ("10.0.0.1", 7946)
 
 
 class Disk:
-    """A file, and the journal of those who open it."""
+    """A snapshot file, and the journal lines logged while it is open."""
 
     def __init__(self, path: Path) -> None:
         self.path = path

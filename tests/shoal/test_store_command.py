@@ -274,7 +274,7 @@ def test_an_import_reads_its_input_for_a_dash_and_names_a_missing_file(
 def test_an_import_that_is_wrong_anywhere_writes_nothing(
     text: str, complaint: str, tmp_path: Path, capsys: Captured
 ) -> None:
-    """Nobody is asked: there is no server."""
+    """No request is sent: there is no server."""
     (tmp_path / "saved").write_text(text)
     assert main(["kv", "import", str(tmp_path / "saved"), "--at", "127.0.0.1:1"]) == 1
     shown = capsys.readouterr().err

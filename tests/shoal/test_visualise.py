@@ -253,7 +253,7 @@ class Forgetful:
 
 
 def fail(path: Path) -> None:
-    """Film a cluster that fails after a while."""
+    """Record a cluster that fails after a while."""
     cluster = Cluster(seed=1, application=Forgetful)
     with filmed(cluster, path, last=5.0):
         cluster.start(3)

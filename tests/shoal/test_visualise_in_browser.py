@@ -31,7 +31,7 @@ DRAWN = """(() => {
     return data.some((value, i) => i % 4 === 3 && value > 0);
 })()"""
 
-#: Comes true once some time of the film has passed.
+#: Resolves once the replay has advanced.
 LATER = """new Promise(done => {
     const look = () => time > 0 ? done() : setTimeout(look, 10);
     look();

@@ -117,7 +117,7 @@ def campaign(
     for seed in count(first):
         try:
             run = play(seed, make=make, **how)
-        except Exception:  # noqa: BLE001  # told in full
+        except Exception:  # noqa: BLE001  # reported in full
             failure = explain(seed, make=make, **how)
             print(f"{failure.scenario}\n{failure.why}" if failure else "it fails only once")
             print(f"repeat: {repeating(seed, **how)}")

@@ -13,7 +13,7 @@ from tests.simulation.nodes import Nodes
 
 NAMES = ("n1", "n2", "n3")
 
-#: Virtual seconds within which a healed cluster has a leader, and everybody a vote.
+#: Virtual seconds within which a healed cluster has a leader and all servers are voters.
 HEALED = 30.0
 
 
@@ -85,7 +85,7 @@ def test_a_server_without_the_states_consent_learns_and_does_not_vote() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("victim", NAMES)
-def test_a_dead_server_keeps_its_vote_until_another_takes_its_place(victim: str) -> None:
+def test_a_dead_server_stays_a_voter_until_it_is_replaced(victim: str) -> None:
     nodes = founded(*NAMES)
     nodes.crash(victim)
     nodes.cluster.run(20.0)
@@ -283,7 +283,7 @@ def test_there_is_one_cluster_whatever_happens_while_it_is_bootstrapped(seed: in
 
 
 @pytest.mark.simulation
-def test_nothing_is_lost_while_a_majority_of_disks_lives(seed: int) -> None:
+def test_nothing_is_lost_while_a_majority_of_disks_survives(seed: int) -> None:
     rng, nodes = Random(seed), Nodes(seed)  # `nodes.log` holds all to what any has committed
     names = [f"n{number}" for number in range(1, rng.choice((3, 5)) + 1)]
     for name in names:

@@ -87,7 +87,7 @@ def test_a_member_that_crashes_while_leaving_counts_as_left(seed: int) -> None:
     assert made.beliefs("n1")["n2"] == "left"
 
 
-def test_a_member_that_leaves_and_rejoins_many_times_is_believed_each_time(seed: int) -> None:
+def test_repeated_leaves_and_rejoins_of_a_member_are_accepted_each_time(seed: int) -> None:
     made = world(seed)
     for _ in range(4):
         made.call("n2", "leave")
@@ -105,7 +105,7 @@ def test_a_member_that_leaves_and_rejoins_many_times_is_believed_each_time(seed:
 
 def test_members_that_missed_a_rejoin_do_not_gossip_the_old_leave_forever(seed: int) -> None:
     """serf/serf_test.go TestSerf_Leave_avoidInfiniteLeaveRebroadcast."""
-    # Nothing but the rules of Lamport times tells repeats here.
+    # Only the Lamport time rules detect duplicates here.
     made = Cluster(seed=seed, push_pull_interval=5.0, config=Config(recent_payloads_max=0))
     made.start(4)
     made.call("n2", "leave")
@@ -138,7 +138,7 @@ def test_a_stale_leave_about_a_member_that_is_back_is_refuted(seed: int) -> None
     made.join("n2", "n1")
     made.run(10.0)
 
-    # A packet of another age; also one with a time of its own, as of somebody malicious.
+    # A stale packet, or one with a forged Lamport time.
     for ltime in (number, number + 7):
         stale = encode_leave(LeaveIntent(ltime, "n2"))
         made.give("n4", "receive", ((stale,), made.address("n5")))
@@ -151,7 +151,7 @@ def test_a_stale_leave_about_a_member_that_is_back_is_refuted(seed: int) -> None
 # --- failing
 
 
-def test_a_member_that_flaps_is_counted_and_believed_in_the_end(seed: int) -> None:
+def test_a_flapping_member_is_counted_and_its_final_state_is_accepted(seed: int) -> None:
     made = world(seed, config=Config(snapshot=True, flap_timeout=30.0))
     for pause in (1.0, 5.0, 40.0):
         made.crash("n2")
@@ -260,7 +260,7 @@ FATES = st.sampled_from(["runs", "runs", "crashed", "left"])
 
 
 def believe(made: Cluster, observer: str, subject: str, belief: str, ltime: int) -> None:
-    """Bring a member to a belief about another that knew it as alive."""
+    """Bring a member's view of another member from alive to a given status."""
     source = made.address(subject)
 
     def hears(payload: bytes) -> None:
@@ -299,7 +299,7 @@ def test_intents_converge_from_any_starting_state(
 ) -> None:
     """Intents converge from any local views and Lamport times, once membership is accurate.
 
-    Gossip of the past is gone: that it was never told to somebody is a part of any state.
+    Earlier gossip is dropped, because in any state some member may have missed it.
     """
     made = Cluster(seed=seed, push_pull_interval=10.0, check_every=20)
     made.start(len(NAMES), warm=False)

@@ -139,7 +139,7 @@ def test_a_damaged_memory_is_refused_by_both_profiles(
 
 
 @pytest.mark.parametrize("text", ["", b""])
-def test_a_string_is_no_list_of_round_trips(text: object) -> None:
+def test_a_string_is_not_a_list_of_round_trips(text: object) -> None:
     with pytest.raises(DecodeError, match="RoundTrips is not a list"):
         Memory.from_json({"Space": "", "RoundTrips": text, "Coordinate": {}})
 

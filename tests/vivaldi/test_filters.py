@@ -40,7 +40,7 @@ def test_a_window_of_zero_filters_nothing_and_remembers_nothing() -> None:
     assert len(filters) == 0
 
 
-def test_a_new_peer_takes_the_place_of_the_one_known_longest() -> None:
+def test_a_new_peer_evicts_the_oldest_peer() -> None:
     filters = LatencyFilters(3, 0.5, 2)
 
     for peer in ("alice", "bob", "alice", "carol"):

@@ -24,7 +24,7 @@ SOURCE = conda_forge("kubernetes-server kubernetes-client")
 
 MANIFEST = Path(__file__).parents[3] / "examples" / "production" / "statefulset.yaml"
 
-#: Where its pods can run: nobody looks whether it exists.
+#: The node for its pods; nothing checks that the node exists.
 NODE = {
     "apiVersion": "v1",
     "kind": "Node",

@@ -29,7 +29,7 @@ def acl() -> Acl:
     return acl
 
 
-# --- who acts
+# --- the caller's identity
 
 
 def test_a_secret_resolves_to_its_accessor(acl: Acl) -> None:

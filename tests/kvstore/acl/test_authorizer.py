@@ -327,7 +327,7 @@ def test_long_keys_are_not_remembered() -> None:
     assert acl._levels == {}
 
 
-# --- against the rules as the manual tells them
+# --- against the rules in the manual
 
 LABELS = st.text("ab\U0010ffff", max_size=3)
 KEY_RULES = st.builds(

@@ -28,7 +28,7 @@ def is_about_form(result: object, config: Config) -> bool:
     if isinstance(result, TxnFailed):
         return any(is_about_form(error.refusal, config) for error in result.errors)
     if isinstance(result, TooLarge):
-        # Other limits than those of the configuration are the same for all stores.
+        # Limits that are not configurable are the same for all stores.
         return result.limit not in (
             *(config.key_size_max, config.value_size_max),
             config.session_keys_max,

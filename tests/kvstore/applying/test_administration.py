@@ -169,7 +169,7 @@ def test_without_a_limit_all_is_kept_until_it_is_compacted() -> None:
 
 
 @pytest.mark.slow
-def test_a_history_of_nothing_keeps_only_the_present() -> None:
+def test_a_history_limit_of_zero_keeps_only_the_current_state() -> None:
     store = Store(Config(history_changes=0))
     for number in range(1024):
         made(Put("a", b"%d" % number), store=store)

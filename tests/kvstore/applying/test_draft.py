@@ -18,7 +18,7 @@ KEYS = ("a", "b", "d/a", "d/b")
 
 
 def scribble(store: Store, draft: Draft, rng: Random) -> dict[str, bytes]:
-    """Write and delete in a draft, and return what is there in the end."""
+    """Write and delete in a draft, and return the final contents."""
     records = store.state.tree.records
     here = {key: record[VALUE] for key, record in records.items()}
     for _ in range(rng.randrange(12)):
@@ -82,7 +82,7 @@ def test_a_commit_makes_one_change_for_each_modified_key(seed: int) -> None:
         store.check_invariants()
 
 
-def test_there_must_be_room_in_the_end_only() -> None:
+def test_quotas_are_checked_only_at_commit() -> None:
     store = made(SetQuota("d/", 1), Put("d/a"))
     store.state.applied += 1
     store.state.index += 1

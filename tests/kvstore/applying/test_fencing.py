@@ -74,7 +74,9 @@ def test_each_holder_has_a_greater_token_than_all_before(end: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["snapshot-store-1.0.bin", "snapshot-store-1.1.bin"])
-def test_a_store_of_an_earlier_release_continues_above_what_it_had(name: str) -> None:
+def test_a_store_of_an_earlier_release_continues_above_its_previous_fencing_tokens(
+    name: str,
+) -> None:
     reader = SnapshotReader(Store.importer)
     reader.feed((GOLDEN / name).read_bytes())
     store = reader.finish()

@@ -326,7 +326,7 @@ def test_in_a_transaction_that_wrote_the_index_is_its_own() -> None:
 # --- reads in transactions
 
 
-def test_reads_in_a_transaction_see_what_it_did_and_what_was() -> None:
+def test_reads_in_a_transaction_see_its_writes_and_the_earlier_state() -> None:
     store = made(Put("a", b"1"), Put("b", b"1"), Delete("b"), Put("b", b"2"), Put("c"))
 
     result = done(

@@ -85,7 +85,7 @@ def test_one_renewal_restarts_the_ttl_of_many_sessions() -> None:
 # --- the end
 
 
-def test_closing_releases_what_it_holds_and_deletes_what_it_owns() -> None:
+def test_closing_a_session_releases_its_locks_and_deletes_its_keys() -> None:
     store = made(SessionOpen("s"), Lock("held", "s", b"1"), Put("owned", owner="s"), Put("x"))
 
     applied = store.apply(SessionClose("s"))

@@ -195,7 +195,7 @@ def test_a_key_that_ends_with_its_initial_state_has_no_change() -> None:
     assert store.get("a") == made(Put("a", b"1")).get("a")
 
 
-def test_a_forced_write_is_a_change_in_the_end_too() -> None:
+def test_a_forced_write_in_a_transaction_counts_as_a_change() -> None:
     store = made(Put("a", b"1"))
 
     applied = store.apply(Txn((), (Put("a", b"1", force=True),)))
@@ -244,7 +244,7 @@ def test_ttls_begin_when_the_transaction_is_done() -> None:
     store.check_invariants()
 
 
-def test_the_keys_of_a_session_are_bounded_in_the_end() -> None:
+def test_the_session_key_limit_applies_to_the_result_of_a_transaction() -> None:
     store = made(SessionOpen("s"), store=Store(Config(session_keys_max=1)))
 
     refusal = refused(store, Txn((), (Put("a", owner="s"), Put("b", owner="s"))), TxnFailed)
@@ -297,7 +297,7 @@ def test_a_repeated_nested_transaction_is_not_traversed_for_each_occurrence() ->
 
     refusal = refused(Store(Config(depth_max=32)), few, TooManyOperations)
 
-    # 3 + 9 + 27 + 81 and those of the next level: a million of millions are left alone.
+    # Counting stops at the first level above the limit, so the rest is never visited.
     assert (refusal.limit, refusal.got) == (128, 3 + 9 + 27 + 81 + 243)
 
 

@@ -372,7 +372,7 @@ def test_a_log_entry_that_cannot_be_read_keeps_its_time(
     assert command.reason == UNREADABLE
 
 
-#: What a stranger may put where a plain value belongs: each is worse to format than it is long.
+#: Hostile replacements for a plain value: each is expensive to format for its size.
 STRANGE = [b"\x91" * 990 + b"\xc0", msgpack.packb(b"\x00" * 100_000), msgpack.packb("x" * 100_000)]
 
 

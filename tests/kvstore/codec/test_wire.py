@@ -155,7 +155,7 @@ def test_a_form_accepts_a_custom_field_getter() -> None:
     assert form.write(Fish("nemo", 3)) == ("NEMO", 3)
 
 
-def test_what_was_left_out_is_what_the_format_says() -> None:
+def test_omitted_fields_get_the_formats_defaults() -> None:
     form = Form(Fish, [Field("name", TEXT), Field("length", INTEGER, 7), Field("hungry", BOOL)])
 
     assert Form(Fish, [Field("name", TEXT), Field("length", INTEGER, 7)]).read(("nemo",)) == Fish(

@@ -67,7 +67,7 @@ def test_a_write_keeps_the_lock_of_another() -> None:
 
 
 def test_a_plain_write_sets_the_lock_index_to_0() -> None:
-    """Who fences by it learns here, and not in production, that others can reset it."""
+    """The lock index is not a safe fencing token, because other clients can reset it."""
     consul = Consul()
     session = consul.session_create("n", lock_delay=0)
     consul.kv_put("a", b"1", acquire=session)

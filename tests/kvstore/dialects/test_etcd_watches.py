@@ -24,7 +24,7 @@ from kvstore.store import Store
 
 
 def polled(stream: WatchStream) -> list[WatchResponse]:
-    """Return everything that there is to tell."""
+    """Return all pending watch responses."""
     responses = []
     while (response := stream.poll()) is not None:
         responses.append(response)

@@ -17,7 +17,7 @@ from kvstore.dialects.consul import Consul
 
 MANUAL = (Path(kvstore.__file__).parent / "README.md").read_text()
 
-#: Entries of commit 320344f: a key is written, locked, written by a stranger, and unlocked.
+#: Entries of commit 320344f: a key is written, locked, written by a non-holder, and unlocked.
 LOCKED = """
     960101c0c0a161c40131
     990120c0c0c0c0a772656c65617365cd3a98c41aa66e6f64653a6eb2636865636b3a6e2f736572664865616c7468

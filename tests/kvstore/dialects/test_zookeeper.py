@@ -411,7 +411,7 @@ def test_a_session_that_has_ended_can_do_nothing(zookeeper: Zookeeper) -> None:
         assert refused.value.code == -112
 
 
-# --- what ends by itself
+# --- automatic expiry
 
 
 def test_a_session_id_that_another_program_has_is_not_given_again(zookeeper: Zookeeper) -> None:

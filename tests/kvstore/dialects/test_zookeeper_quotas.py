@@ -70,7 +70,7 @@ def test_usage_matches_the_nodes_after_any_changes() -> None:
         assert [zookeeper.usage.of(each) for each in asked] == [recounted.of(e) for e in asked]
 
 
-def test_statistics_show_what_is_there_whatever_was_written(zookeeper: Zookeeper) -> None:
+def test_statistics_show_actual_usage_regardless_of_the_written_value(zookeeper: Zookeeper) -> None:
     session = zookeeper.open_session()
     session.set("/a", b"123")
     session.create("/a/b", b"4")

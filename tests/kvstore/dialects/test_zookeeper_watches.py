@@ -39,7 +39,7 @@ def writer(zookeeper: Zookeeper) -> Session:
 
 
 def told(session: Session) -> Told:
-    """Return what a session is told, and take it."""
+    """Consume and return a session's notifications."""
     short = {
         EventType.CREATED: "created",
         EventType.DELETED: "deleted",

@@ -214,7 +214,7 @@ def test_a_store_that_was_made_wrong_is_refused_by_its_digest() -> None:
         reader.finish()
 
 
-# --- while writes go on
+# --- concurrent writes
 
 
 @pytest.mark.slow

@@ -160,7 +160,7 @@ def test_bytes_after_the_end_are_found() -> None:
 
 
 @pytest.mark.parametrize("change", ["lost", "twice", "swapped"])
-def test_a_frame_fits_at_its_own_place_only(change: str) -> None:
+def test_a_frame_is_valid_only_at_its_own_position(change: str) -> None:
     writer = FrameWriter()
     parts = [writer.begin(), *[writer.frame(2, bytes([i])) for i in range(3)], writer.end()]
     parts = {
@@ -185,7 +185,7 @@ def test_the_end_of_another_stream_does_not_fit() -> None:
 
 
 def forged(*frames: tuple[int, int, bytes], magic: bytes = MAGIC) -> bytes:
-    """Return a stream of frames with right checksums, and no footer but what is told."""
+    """Return a stream of frames with valid checksums, and a footer only if one is given."""
     stream, checksum = magic, zlib.crc32(magic)
     for tag, flags, payload in frames:
         frame = bytes([tag, flags]) + pack(">I", len(payload)) + payload

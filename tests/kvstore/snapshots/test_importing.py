@@ -29,12 +29,12 @@ from tests.kvstore.snapshots.test_export import busy_store
 
 Header = dict[str, Any]
 Rows = dict[str, list[Any]]
-#: Changes what was told.
+#: Modifies an export.
 Edit = Callable[[Header, Rows], object]
 
 
 def told(store: Store, since: int | None = None) -> tuple[Header, Rows]:
-    """Return all that a view of a store tells."""
+    """Return everything that a view of a store exports."""
     rows: Rows = {}
     with store.view() as view:
         for section, batch in view.batches(since):
@@ -61,7 +61,7 @@ def continued(base: Store, since: int, header: Header, rows: Rows) -> Store:
 
 
 def put(section: str, row: int, *fields: tuple[int, Any]) -> Edit:
-    """Replace fields of a row, each told by its place; negative rows count from the end."""
+    """Replace fields of a row, given by position; negative rows count from the end."""
 
     def edit(_: Header, rows: Rows) -> None:
         changed = list(rows[section][row])
@@ -126,7 +126,7 @@ def both(*edits: Edit) -> Edit:
 
 
 def reorder(section: str) -> Edit:
-    """Tell the rows of a section backwards."""
+    """Reverse the rows of a section."""
     return lambda _, rows: rows[section].reverse()
 
 

@@ -36,7 +36,7 @@ DESCRIPTION = GOLDEN / "snapshot-rows-1.1.txt"
 
 Rows = dict[str, list[Any]]
 
-#: Rows of every section, as export.py tells them.
+#: Rows of every section, as export.py produces them.
 ROWS: Rows = {
     "entries": [
         ("a", b"1", 0, 2, 2, 1, None, 0),
@@ -65,7 +65,7 @@ HEAD: dict[str, Scalar] = {"store": "one", "applied_index": 9, "config.acl": 2, 
 
 
 class View:
-    """A source of rows; tells whether it was closed."""
+    """A source of rows that records whether it was closed."""
 
     def __init__(self, rows: Rows, header: Mapping[str, Scalar] = HEAD, batch: int = 2) -> None:
         self.header = header
@@ -90,7 +90,7 @@ class View:
 
 
 class Collected:
-    """A sink of rows, which refuses what it is told to refuse."""
+    """A sink of rows that can be configured to reject them."""
 
     def __init__(self, header: Mapping[str, Scalar], since: int | None) -> None:
         self.header = dict(header)
@@ -175,7 +175,7 @@ def test_the_layout_is_as_documented() -> None:
     assert [name for name, _ in unpack_list(frames[2][1])[1:]] == ["bytes", "digest"]
 
 
-# --- golden bytes: a stream of this version, for ever
+# --- golden bytes: a stream of this version must stay readable
 
 
 def described(stream: bytes) -> str:

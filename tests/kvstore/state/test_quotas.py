@@ -21,7 +21,7 @@ from kvstore.store import Store
 from tests.kvstore.driving import done, keys, made, refused
 
 
-def test_a_key_counts_its_bytes_and_those_of_its_value() -> None:
+def test_a_keys_size_includes_the_key_and_the_value() -> None:
     assert (key_size("abc"), key_size("ä")) == (3, 2)
     assert weight("abc", 10) == (1, 13)
     assert weight("abc", None) == (0, 0)

@@ -176,7 +176,7 @@ def test_a_legal_history_is_drawn_with_an_order_of_it() -> None:
     assert len(page.of("circle")) == 3
 
 
-def test_legal_parts_are_only_counted_beside_others() -> None:
+def test_legal_parts_are_only_counted_if_other_parts_are_shown() -> None:
     good = [Operation("alice", Write(1, "good"), 0, 1)]
     bad = [Operation("alice", Read("bad"), 2, 3, 1)]
 

@@ -34,7 +34,7 @@ LOST = [0.0, 0.03]
 
 
 def overlaps(history: tuple[Operation, ...]) -> int:
-    """How many operations were called while another was under way."""
+    """Return how many operations were called while another was in flight."""
     ends = [each.returned for each in history if each.returned is not None]
     return sum(
         any(other.called < each.called < (other.returned or max(ends)) for other in history)

@@ -76,7 +76,7 @@ def test_the_windows_of_larger_random_histories_are_the_shortest(seed: int) -> N
             assert_shortest(history)
 
 
-def test_a_stale_read_is_a_window_by_itself() -> None:
+def test_a_stale_read_forms_its_own_window() -> None:
     history = [
         Operation("a", Write(1), 0, 1),
         Operation("a", Write(2), 2, 3),

@@ -164,7 +164,7 @@ def test_a_step_that_ends_within_a_revision_waits_for_the_rest_of_it() -> None:
 
 
 def test_a_watch_from_the_compacted_revision_reports_that_it_lost_a_delete() -> None:
-    """etcd 3.4.23 tells such a watch nothing, and the delete is gone (etcd issue 18089)."""
+    """etcd 3.4.23 sends such a watch nothing, and the delete is lost (etcd issue 18089)."""
     rig = Rig()
     rig.do(Put("a"), Delete("a"), Compact(2))
 

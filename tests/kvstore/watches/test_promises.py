@@ -41,12 +41,12 @@ class Run:
     """One watch that lived through a log.
 
     Attributes:
-        store: The store in the end.
+        store: The store in its final state.
         hub: Its hub.
         fields: What was watched.
         start: The revision from which on.
         truth: Everything that happened to what was watched, as the store answered it.
-        batches: What the watch told.
+        batches: The batches that the watch delivered.
     """
 
     store: Store
@@ -114,7 +114,7 @@ def watched(
 
 
 def polled(hub: Watches, watch: int, events_max: int) -> list[WatchBatch]:
-    """Return what a watch tells until there is nothing, or it is over."""
+    """Return a watch's batches until none is left or the watch ends."""
     batches: list[WatchBatch] = []
     while isinstance(batch := hub.poll(watch, events_max=events_max), WatchBatch):
         batches.append(batch)
@@ -164,7 +164,7 @@ def test_no_event_is_left_out_before_one_that_is_reported(run: Run) -> None:
 
     assert told == run.truth[: len(told)]
     if run.lost:
-        # What was not told is forgotten, and where to read anew is told.
+        # Undelivered events were compacted, and the watch reports where to read again.
         assert run.batches[-1].revision <= run.store.floor
     else:
         assert told == run.truth
@@ -207,7 +207,7 @@ def test_a_bookmark_promises_that_everything_up_to_it_was_reported(run: Run) -> 
             assert all(one.revision > bookmark for one in run.truth[count:])
 
 
-# --- many at once
+# --- many concurrent watches
 
 
 @pytest.mark.parametrize("gap", [0, GATHER])

@@ -36,7 +36,7 @@ from kvstore.watches.watches import GATHER, Watches
 from tests.kvstore.driving import made, restored
 from tests.kvstore.watches.rig import Rig
 
-# --- what is told
+# --- delivered events
 
 
 def test_a_watch_reports_subsequent_changes() -> None:

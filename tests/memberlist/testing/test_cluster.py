@@ -97,7 +97,7 @@ def test_two_members_may_have_one_name() -> None:
 
 
 class Joiner(Toy):
-    """A toy that knows whom it has joined, and is known to them a second later."""
+    """A toy that records the members it joins, which learn of it a second later."""
 
     everybody: ClassVar[dict[str, list[Node]]] = {}
 
@@ -265,7 +265,7 @@ def test_checking_can_be_thinned_out() -> None:
 
 
 class Counting:
-    """A composite: a member, and how many others it has seen join."""
+    """A combined state machine: a member, and a count of the joins it has seen."""
 
     def __init__(self, birth: Birth) -> None:
         self.inner = make_memberlist(birth)

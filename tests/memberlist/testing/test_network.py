@@ -118,7 +118,7 @@ def test_a_slow_member_is_late_in_both_directions_until_it_is_not() -> None:
     assert cluster.machine("n1").times(b"ack") == [0.6, 1.0]
 
 
-def test_a_stopped_process_wakes_to_a_late_timeout_and_then_to_what_waited_for_it() -> None:
+def test_a_resumed_process_handles_its_late_timeout_and_then_its_queued_inputs() -> None:
     cluster = toys(2, idle=True, buffer=3)
     cluster.call("n2", "wake_at", 1.0)
     cluster.pause("n2")

@@ -98,7 +98,7 @@ def test_convergence_skips_left_members_and_faults_may_remain() -> None:
 
 
 class Hermit(Memberlist):
-    """Hears nobody."""
+    """Ignores all incoming messages."""
 
     def receive_datagram(self, data: bytes, source: Any, now: float) -> None:
         del data, source, now
@@ -109,7 +109,7 @@ class Hermit(Memberlist):
 
 
 def hermit(birth: Birth) -> Memberlist:
-    """Return a member that hears nobody in its later lives."""
+    """Return a member that ignores incoming messages after a restart."""
     if birth.known:
         return make_memberlist(birth)
     return Hermit(birth.name, birth.address, birth.config, rng=birth.rng, now=birth.now)
@@ -154,12 +154,12 @@ class Described(ClusterMachine):
 
 
 @pytest.mark.slow
-def test_a_state_machine_adds_ones_own_use_to_the_faults() -> None:
+def test_a_state_machine_adds_custom_rules_to_the_faults() -> None:
     run_state_machine_as_test(Described, settings=FEW)
     run_state_machine_as_test(ClusterMachine, settings=settings(FEW, max_examples=2))
 
 
-def test_a_machine_that_never_began_has_nothing_to_end() -> None:
+def test_teardown_of_an_uninitialised_machine_does_nothing() -> None:
     machine = ClusterMachine()
 
     machine.teardown()

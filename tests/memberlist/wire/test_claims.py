@@ -26,7 +26,7 @@ def test_a_value_that_is_whole_claims_no_more_than_it_holds(value: bytes, behind
 
 
 def peak(data: bytes) -> int:
-    """Return the most bytes that reading `data`, which is malformed, takes at a time."""
+    """Return the peak memory, in bytes, of reading the malformed `data`."""
     for _ in range(2):  # the first time, whoever counts lines takes notes
         tracemalloc.start()
         with pytest.raises(DecodeError, match="malformed"):

@@ -93,7 +93,7 @@ def test_long_repetitive_bytes_round_trip(size: int, letters: int, rng: random.R
 
 
 def test_a_full_table_is_kept_until_a_clear_code_comes() -> None:
-    """Other encoders than Go's may go on with a full table."""
+    """Encoders other than Go's may continue with a full table."""
     # 3838 codes fill the entries 258 to 4095, the last of which stands for "aa"; then any code
     # may follow without a new one being defined.
     literals = [ord("a") + number % 2 for number in range(3839)]

@@ -30,7 +30,7 @@ def test_an_entry_that_the_next_leader_removes_may_be_committed_by_a_later_leade
     # Only c gets the command of a.
     ids = servers["a"].propose(b"x", servers.now)
     servers.deliver(keep=lambda message: message.to == "c")
-    # b is elected without it, and its own entry takes its place at a, and nowhere else.
+    # b is elected without the command, and b's entry replaces it only on a.
     servers.isolate("c")
     servers["b"].campaign(servers.now)
     servers.deliver(keep=lambda m: not isinstance(m, AppendEntries) or m.to == "a")

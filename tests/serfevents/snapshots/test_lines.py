@@ -46,7 +46,7 @@ def test_a_record_is_a_line_of_serf_and_a_line_is_the_record(record: Record, lin
 
 
 @pytest.mark.parametrize("line", [b"#", b"# comment", b"#clock: 5"])
-def test_a_comment_is_no_record(line: bytes) -> None:
+def test_a_comment_is_not_a_record(line: bytes) -> None:
     assert decode_line(line) is None
 
 

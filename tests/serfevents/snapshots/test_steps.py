@@ -117,7 +117,7 @@ def read(content: bytes | None) -> Restored | None:
 
 
 def start(disk: Disk) -> Snapshot:
-    """Start as a driver does, and return the snapshot to go on with."""
+    """Start as a driver does, and return the snapshot to resume from."""
     chosen, steps = starting_steps(PATH, read(disk.read(PATH)), read(disk.read(SPARE)))
     for step in steps:
         disk.do(step)
@@ -125,7 +125,7 @@ def start(disk: Disk) -> Snapshot:
 
 
 def recovered(disk: Disk) -> Recovered:
-    """Return what a driver that starts on a disk starts from; check that it can go on."""
+    """Return the state that a driver recovers from a disk, and check that it can continue."""
     snapshot = start(disk)
     content = disk.read(PATH)
     assert content is not None

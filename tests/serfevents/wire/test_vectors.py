@@ -350,7 +350,7 @@ def test_odd_tags_are_read_as_upstream_reads_them(op: Any) -> None:
 def test_filters_match_as_upstream_matches_them(op: Any) -> None:
     filters = [raw(each) for each in op["args"]["filters"]]
 
-    # Upstream panics at an empty filter, where we take nobody to be concerned.
+    # Upstream panics on an empty filter; Shoal treats it as matching no member.
     assert matches(filters, op["args"]["node"], op["args"]["tags"]) is bool(op.get("result"))
 
 

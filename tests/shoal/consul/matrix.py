@@ -39,7 +39,7 @@ _MADE: Final[dict[str, tuple[str, str, Any, str]]] = {
     "node": ("PUT", "/v1/catalog/register", {"Node": "spare", "Address": "127.0.0.9"}, ""),
 }
 
-#: What an answer may tell of that not everybody may know, besides the name of the node.
+#: Restricted data that a response may reveal, besides the node's name.
 _KNOWN: Final = {
     "a service": "web",
     "the servers' service": "consul",

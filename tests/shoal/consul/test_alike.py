@@ -153,7 +153,7 @@ def _order(value: Any) -> str:
 
 @pytest.fixture(scope="module")
 def twins(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Twins]:
-    """Start both, where everybody without a token may do nothing."""
+    """Start both servers, denying all requests that have no token."""
     yield from _twins(tmp_path_factory.mktemp("original"))
 
 
@@ -178,7 +178,7 @@ def _twins(directory: Path) -> Iterator[Twins]:
 
 
 def _is_ready(url: str) -> bool:
-    """Return whether a server leads, and has told the catalog all about its node."""
+    """Return whether a server is the leader and has fully registered its node."""
     try:
         (node,) = ask(f"{url}/v1/catalog/nodes")
     except (OSError, ValueError):

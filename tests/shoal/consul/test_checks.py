@@ -396,7 +396,7 @@ def test_a_tcp_check_passes_if_the_connection_is_accepted() -> None:
 
 @pytest.mark.parametrize("is_resumed", [False, True])
 def test_a_ttl_check_becomes_critical_without_a_timely_update(is_resumed: bool) -> None:
-    """What was said before the check began anew is not what was said last."""
+    """Output from before the check restarted is not reported as the last output."""
 
     async def test() -> None:
         changed = asyncio.Event()

@@ -119,7 +119,7 @@ def described_query(id_: str, name: str, template: str = "") -> Record:
 
 
 def list_sessions(state: State, size: int) -> None:
-    """Open a session on each node, and list those of each."""
+    """Open a session on each node, and list each node's sessions."""
     for number in range(size):
         register(state, f"n{number}")
         id_ = f"{number:08}-0000-4000-8000-000000000000"
@@ -178,7 +178,7 @@ class Catalog:
         return True
 
 
-def test_an_agent_looks_only_at_the_services_that_change() -> None:
+def test_an_agent_examines_only_changed_services() -> None:
     async def register_and_remove(size: int) -> int:
         taker = Catalog()
         link = cast("StateClient", taker)

@@ -56,7 +56,7 @@ async def ask(port: int, method: str, path: str, body: str = "") -> tuple[int, s
 
     Raises:
         Unreached: It was not sent.
-        OSError: Nobody knows what came of it.
+        OSError: The outcome is unknown.
     """
     try:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -76,7 +76,7 @@ async def ask(port: int, method: str, path: str, body: str = "") -> tuple[int, s
 
 
 class Clients:
-    """Those who read and write all the time, and what they were answered."""
+    """Clients that read and write continuously, and their responses."""
 
     def __init__(self, ports: list[int]) -> None:
         self._ports = ports
@@ -97,7 +97,7 @@ class Clients:
             if not await self._one(
                 (name, life), rng.randrange(KEYS), rng.choice(self._ports), writes
             ):
-                life += 1  # whether it was done, nobody knows: somebody new goes on
+                life += 1  # the outcome is unknown, so continue as a new client
             await asyncio.sleep(max(0.0, begun + pause - time.monotonic()))
 
     async def _one(self, client: object, key: int, port: int, writes: bool) -> bool:
@@ -175,7 +175,7 @@ async def ordeal(trio: Trio, say: Callable[[str], None]) -> tuple[Clients, float
         while clients.writes < 100:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
         say(f"{clients.writes / (time.monotonic() - begun):.0f} writes a second")
-        # A busy machine may hold up an election, and not all of them.
+        # A busy host may delay one election, but not every election.
         while not gaps or (gaps[-1] > GAP_MAX and len(gaps) < 5):
             leader = await asyncio.to_thread(trio.leader)
             trio.kill(leader)

@@ -35,7 +35,7 @@ CONFIG = DnsConfig()
 
 
 def instance(node: str, address: str, **service: Any) -> dict[str, Any]:
-    """Return an instance of a service as the state tells it."""
+    """Return a service instance in the format that the state uses."""
     return {
         "Node": {"Node": node, "Address": address, "Datacenter": "dc1", "Meta": {}},
         "Service": {"Address": "", "Port": 80, "Weights": {"Passing": 5, "Warning": 2}, **service},

@@ -39,7 +39,7 @@ def port(consul: Server, *, wan: bool = False) -> str:
 
 
 def keys(consul: Server, token: str = "") -> list[tuple[bool, str, int, dict[str, int]]]:
-    """Return the pools, the sizes of each, and who has which key there."""
+    """Return each pool with its size and the number of members that have each key."""
     pools = ask(consul, "GET", f"/v1/operator/keyring?token={token}")
     return [(each["WAN"], each["Datacenter"], each["NumNodes"], each["Keys"]) for each in pools]
 

@@ -15,7 +15,7 @@ from tests.interop.agents import until
 from tests.shoal.consul.matrix import MASTER, Consul, told
 from tests.shoal.consul.test_original import Original, without_consul
 
-#: Who is answered, by request.
+#: The callers that are permitted to make each request.
 TABLE: Final = {
     row[26:]: row[:26].strip()
     for row in (Path(__file__).parent / "access.txt").read_text().splitlines()
@@ -56,7 +56,7 @@ def _spared(row: str) -> tuple[str, ...]:
 
 
 def test_every_route_has_a_row() -> None:
-    """Who adds a route says in `access.txt` whom it answers."""
+    """A new route needs a row in `access.txt` that lists its permitted callers."""
     asked = {tuple(row.split(" ")[:2]) for row in TABLE}
     known = {(method, find(path.partition("?")[0])) for method, path in asked}
 
@@ -79,14 +79,14 @@ def is_ready(consul: Consul) -> bool:
 
 
 def has_settled(consul: Consul) -> bool:
-    """Return whether a server knows its place and its health, which takes the original a while."""
+    """Return whether a server knows its coordinate and health, which takes Consul a while."""
     with closing(consul):
         places = consul.ask("GET", "/v1/coordinate/nodes", None, MASTER)[1]
         health = consul.ask("GET", "/v1/operator/autopilot/health", None, MASTER)[1]
     return "Coord" in places and '"Name"' in health
 
 
-#: What the original answers and ours doesn't, and why.
+#: The requests that Consul serves and Shoal does not, with the reasons.
 _LESS: Final = {
     "GET /debug/pprof/": "only programs in Go have such profiles",
     "PUT /v1/config {}": "it has no service mesh",

@@ -78,7 +78,7 @@ def test_the_other_records_are_imported_when_acls_are_disabled(
 
 
 def saved(folder: Path, name: str, content: object) -> None:
-    """Write a file as the original does."""
+    """Write a file as Consul does."""
     folder.mkdir(parents=True, exist_ok=True)
     (folder / name).write_text(json.dumps(content))
 

@@ -44,7 +44,7 @@ def statuses(url: str) -> dict[str, int]:
 
 
 class Original(Started):
-    """An agent of the original.
+    """An upstream Consul agent.
 
     Args:
         directory: For its data.
@@ -71,7 +71,7 @@ Start = Callable[..., Original]
 
 @pytest.fixture
 def original(tmp_path: Path) -> Iterator[Start]:
-    """Start an agent of the original."""
+    """Start an upstream Consul agent."""
     yield from killed_after(partial(Original, tmp_path))
 
 
@@ -139,7 +139,7 @@ def test_a_serf_agent_is_a_healthy_member_of_a_shoal_pool(ours: Server, tmp_path
 
 @pytest.fixture
 def pool(original: Start) -> Original:
-    """Start a server of the original, which leads."""
+    """Start an upstream Consul server that is the leader."""
     them = original("-server", "-bootstrap-expect=1", "-hcl=performance { raft_multiplier = 1 }")
     until(lambda: has_leader(them.url))
     return them

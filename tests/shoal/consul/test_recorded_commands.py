@@ -55,7 +55,7 @@ PATIENT = {
         "consul kv get -recurse -detailed locks/b; touch over; wait)"
     ),
     "timeout 2 consul monitor -log-level=nonsense": "consul monitor -log-level=nonsense",
-    # An alarm tells `timeout` that the time is over.
+    # An alarm signal makes `timeout` expire.
     "timeout 3 consul watch -type=key -key=app/port cat": (
         "timeout 60 consul watch -type=key -key=app/port cat > seen & "
         "until [ -s seen ]; do sleep 0.1; done; kill -ALRM $!; wait $!; code=$?; cat seen; "
@@ -109,7 +109,7 @@ def comparable(text: str) -> list[str]:
 def test_commands_print_the_output_recorded_from_consul(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # They were typed before any agent had told where it is.
+    # They were recorded before any agent had reported its coordinate.
     monkeypatch.setattr("shoal.consul.agent.coordinate_update.PAUSE", 3600.0)
     for name, text in FILES.items():
         (tmp_path / name).write_text(text)

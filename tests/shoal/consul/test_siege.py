@@ -136,14 +136,14 @@ def test_slow_clients_do_not_delay_other_clients(consul: Solo) -> None:
 def test_ten_thousand_silent_connections_do_not_disturb_other_clients(
     consul: Solo, many_files: int
 ) -> None:
-    """Some send nothing, others half a request; who asks is answered all the time."""
+    """Clients that send nothing or half a request do not block complete requests."""
     before, place = memory(consul), ("127.0.0.1", consul.ports["http"])
     began = time.monotonic()
     with ExitStack() as stack:
         for number in range(min(10_000, many_files - 1000)):
             client = stack.enter_context(socket.create_connection(place, timeout=PATIENCE))
             if number % 2:
-                with suppress(ConnectionError):  # it had to give way already
+                with suppress(ConnectionError):  # already evicted
                     client.sendall(b"GET /v1/kv/a HTTP/1.1\r\nHost: a\r\nX-Half: ")
             if number % 2000 == 0:
                 assert_well(consul)
@@ -195,7 +195,7 @@ def test_clients_cannot_exhaust_a_low_file_descriptor_limit() -> None:
                     place = "127.0.0.1", agent.ports[name]
                     client = stack.enter_context(socket.create_connection(place, timeout=PATIENCE))
                     if name == "server":
-                        with suppress(ConnectionError):  # it had to give way already
+                        with suppress(ConnectionError):  # already evicted
                             client.sendall(greeting)
                 began = time.monotonic()
                 assert_well(agent)

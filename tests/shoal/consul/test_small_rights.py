@@ -39,7 +39,7 @@ _VAULT: Final[Requests] = (
     ("PUT", "/v1/agent/service/deregister/vault:h:8200", None, None),
 )
 
-#: Those of Nomad's agents.
+#: The ACL rules for Nomad's agents.
 NOMAD: Final = """
     agent_prefix "" { policy = "read" }  node_prefix "" { policy = "read" }
     service_prefix "" { policy = "write" }
@@ -62,7 +62,7 @@ _NOMAD: Final[Requests] = (
     ("GET", "/v1/agent/services", None, {}),
 )
 
-#: Those of Patroni for a cluster called "main".
+#: The ACL rules for a Patroni cluster called "main".
 PATRONI: Final = """
     key_prefix "service/main" { policy = "write" }  session "test" { policy = "write" }
     service "main" { policy = "write" }

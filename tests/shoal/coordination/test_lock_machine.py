@@ -21,7 +21,7 @@ from tests.shoal.test_node import CONSENSUS, LIMITS, PATIENCE, QUICK, node
 
 pytestmark = pytest.mark.real_time
 
-#: Long enough that a loaded machine loses no lock by itself.
+#: Long enough that no lock expires on a loaded host.
 TTL = 60.0
 
 TIMEOUTS = (None, 0, 0.02)

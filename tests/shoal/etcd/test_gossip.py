@@ -48,7 +48,7 @@ def test_gossip_is_encrypted_by_a_key_that_only_servers_get(tmp_path: Path) -> N
 
 
 async def keys_of_three(tmp_path: Path) -> set[tuple[bytes, ...]]:
-    """Return the keys of two founders and a later server, after a stranger could not join."""
+    """Return the keys of two initial servers and a later one, after an unauthorised join fails."""
     authority, peers = Authority(tmp_path), urls("n1", "n2")
     more = {"initial-cluster-state": "existing"}
     async with asyncio.timeout(60), AsyncExitStack() as stack:

@@ -33,7 +33,7 @@ REQUEST = [(":method", "POST"), (":scheme", "http"), (":path", "/a"), (":authori
 
 
 class Echo:
-    """Answers each request with its own body, doubled."""
+    """Responds to each request with the request's body, repeated twice."""
 
     def __init__(self) -> None:
         self.sent: list[bytes] = []
@@ -58,7 +58,7 @@ class Echo:
 
 
 def exchange(bodies: Sequence[bytes], window: int, rng: Random) -> dict[int, bytes]:
-    """Send requests at once, in pieces of random sizes; return the bodies of the answers."""
+    """Send concurrent requests in chunks of random sizes; return the response bodies."""
     echo, client = Echo(), h2.connection.H2Connection()
     client.initiate_connection()
     client.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: window})

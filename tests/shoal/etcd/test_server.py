@@ -81,7 +81,7 @@ def test_a_watch_reports_changes_from_a_revision_on(client: Client) -> None:
     assert [each.kv.value for each in next(responses).events] == [b"2"]
     asking.put(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=0)))
     assert next(responses).canceled
-    asking.put(create(b"watched"))  # goes on although the client has sent all
+    asking.put(create(b"watched"))  # continues after the client's last request
     asking.put(None)
     assert next(responses).created
     responses.cancel()

@@ -110,7 +110,7 @@ REQUESTS: Any = st.one_of(
 
 
 def run(requests: list[tuple[str, Any]]) -> tuple[list[Any], bytes]:
-    """Return the answers to requests, and the state in the end."""
+    """Return the responses to the requests, and the final state."""
     replica = EtcdReplica()
     answers: list[Any] = []
     requests = [("LeaseGrant", pb.LeaseGrantRequest(TTL=60, ID=7)), *requests]

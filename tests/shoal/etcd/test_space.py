@@ -74,7 +74,7 @@ def test_writing_a_snapshot_does_not_block_the_event_loop(monkeypatch: pytest.Mo
         client("Maintenance/Defragment")
 
     assert len(threads) == 1
-    assert threads != ["etcd"]  # that of the event loop
+    assert threads != ["etcd"]  # the event loop's thread
 
 
 @pytest.mark.slow

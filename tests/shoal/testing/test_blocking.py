@@ -396,7 +396,7 @@ def test_hosts_may_share_a_module_with_locks() -> None:
     ],
 )
 def test_a_program_may_exit_immediately(end: Callable[[], None], code: int) -> None:
-    """As those do who have lost a lock."""
+    """Programs do this after losing a lock."""
 
     def program() -> None:
         end()

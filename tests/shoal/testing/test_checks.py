@@ -23,7 +23,7 @@ Story = list[tuple[float, str, str]]
 
 
 def told(story: Story) -> Cluster:
-    """Return a cluster with a story."""
+    """Return a cluster with an event log."""
     world = World(1, ("n1", "n2", "test"))
     world.loop.close()
     cluster = Cluster(world, lambda _: (), __name__)
@@ -95,7 +95,7 @@ def test_two_holders_are_found(story: Story) -> None:
         told(story).check_one_holder("leads", "leads no more")
 
 
-def test_a_step_that_has_begun_may_end_beside_the_next_holder() -> None:
+def test_a_step_in_progress_may_overlap_with_the_next_holder() -> None:
     story = [
         *((1.0, "n1", LEADS), (2.0, "n1", "is paused"), (3.0, "n2", LEADS)),
         *((9.0, "n1", "resumes"), (9.3, "n1", ENDS)),
@@ -307,7 +307,7 @@ def test_calls_are_linearizable(is_stale: bool) -> None:
 
 
 @pytest.mark.slow
-def test_a_process_that_blocks_prints_when_it_is_back_if_it_lives() -> None:
+def test_a_blocked_process_prints_after_it_resumes_if_it_is_still_alive() -> None:
     async def program(name: str) -> None:
         time.sleep(3.0)  # noqa: ASYNC251 - a mistake that programs have
         print(name)

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 @pytest.mark.parametrize(
     "test",
     [
-        test_live_settings.test_all_have_the_same_in_the_end,
+        test_live_settings.test_all_servers_end_with_the_same_settings,
         test_fastapi_service.test_no_seat_is_sold_twice,
         test_raft_service.test_acknowledged_writes_are_kept,
         test_seats.test_each_order_has_a_seat_of_its_own,

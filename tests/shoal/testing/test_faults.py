@@ -62,7 +62,7 @@ def test_a_failure_report_shows_how_to_reproduce_it(
 
 
 def test_a_failure_reports_what_each_process_was_doing() -> None:
-    """A job is done again by a process that stood still while another had the lock."""
+    """A job is repeated by a process that was paused while another held the lock."""
 
     async def test(cluster: Cluster) -> None:
         for at, host, what in [
@@ -89,7 +89,7 @@ def test_a_failure_reports_what_each_process_was_doing() -> None:
 
 @pytest.mark.slow
 def test_a_failed_plain_assert_reports_the_values_it_names() -> None:
-    """The order is lost early; errors that the programs write go on until the end."""
+    """The order is lost early; the programs keep logging errors until the end."""
 
     async def program() -> None:
         for number in range(60):

@@ -23,7 +23,7 @@ class Purse:
 
 
 class Till:
-    """Counts, and notes who pays."""
+    """Counts, and records each payer."""
 
     def __init__(self) -> None:
         self.payers: list[str] = []

@@ -26,7 +26,7 @@ AT, LASTS = 10.0, 5.0
 
 
 async def write(name: str, address: str, *others: str) -> None:
-    """Writes all the time, and tells how long each write takes, and what its clock says."""
+    """Writes continuously, and prints each write's duration and its clock's time."""
     async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
         while True:
             began = time.monotonic()
@@ -121,7 +121,7 @@ def test_each_fault_is_felt(kind: str, calm: Cluster) -> None:
 
 @pytest.mark.slow
 def test_a_lost_response_breaks_the_connection() -> None:
-    """Even if all is well again at once; else the call would wait until its patience ends."""
+    """Even if the fault ends immediately; otherwise the call would wait until its timeout."""
     cluster = run(Fault(AT, "answer", "n1", 0.2))
 
     assert 1.0 < slowest(cluster) < 5.0

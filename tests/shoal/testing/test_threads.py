@@ -207,7 +207,7 @@ def test_a_program_ends_after_its_threads_and_stops_daemons() -> None:
     assert sorted(run(program)) == ["daemon", "daemon", "pool", "thread", "thread"]
 
 
-def test_the_end_of_a_test_is_no_error_of_its_threads(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_end_of_a_test_is_not_an_error_in_its_threads(caplog: pytest.LogCaptureFixture) -> None:
     def program() -> None:
         with ThreadPoolExecutor() as pool:
             pool.submit(time.sleep, 1000.0)

@@ -173,7 +173,7 @@ class Replay:
 
 
 def alike(data: bytes | None) -> Any:
-    """Return data, or its size if each run makes it anew."""
+    """Return data, or its size if each run generates different data."""
     return len(data) if data and data.startswith(b"~x") else data
 
 
