@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from math import dist, isfinite, sqrt
+from struct import Struct
 
 import attrs
 import msgpack
@@ -26,6 +27,17 @@ DIMENSIONS_MAX = 64
 
 PAYLOAD_BYTES_MAX = 2048
 """The maximum size of a payload to decode; a coordinate with 64 dimensions takes 636 bytes."""
+
+# Serf's own payloads have eight dimensions and only 64-bit floats, and therefore a fixed layout, in
+# which a constant prefix precedes each float. `struct` decodes this layout faster than `msgpack`.
+_SERF_PREFIXES = (
+    bytes((PING_VERSION,)) + b"\x84\xaaAdjustment\xcb",
+    b"\xa5Error\xcb",
+    b"\xa6Height\xcb",
+    b"\xa3Vec\x98\xcb",
+    *[b"\xcb"] * 7,
+)
+_SERF_LAYOUT = Struct(">" + "".join(f"{len(prefix)}sd" for prefix in _SERF_PREFIXES))
 
 
 def check_coordinate(value: object, what: str) -> None:
@@ -199,6 +211,10 @@ class Coordinate:
             raise DecodeError(f"the ping payload has version {payload[0]}, expected {PING_VERSION}")
         if len(payload) > PAYLOAD_BYTES_MAX:
             raise DecodeError(f"the ping payload is longer than {PAYLOAD_BYTES_MAX} bytes")
+        if len(payload) == _SERF_LAYOUT.size:
+            parts = _SERF_LAYOUT.unpack(payload)
+            if parts[::2] == _SERF_PREFIXES:
+                return cls(parts[7::2], parts[3], parts[1], parts[5], space)
         # `max_buffer_size` also limits the number of items that a list or map may declare. Without
         # that limit, msgpack would allocate memory for a hundred million items at each of hundreds
         # of nested headers.

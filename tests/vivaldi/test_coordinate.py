@@ -132,6 +132,15 @@ def test_missing_fields_are_zero_and_unknown_ones_are_ignored() -> None:
     assert numbers(decoded) == (1.0, 2.5, 0.0, 0.0, 0.0)
 
 
+@pytest.mark.parametrize("trailer", [b"", b"x"])
+@pytest.mark.parametrize("order", [1, -1], ids=["serf", "reversed"])
+def test_field_order_and_trailing_bytes_do_not_change_a_result(order: int, trailer: bytes) -> None:
+    coordinate = Coordinate(tuple(x / 8 for x in range(8)), 0.25, -0.001, 0.003, "wan")
+    fields = dict(list(coordinate.to_json().items())[::order])
+
+    assert Coordinate.decode(b"\x01" + msgpack.packb(fields) + trailer, space="wan") == coordinate
+
+
 def test_the_json_form_has_serfs_names_both_ways() -> None:
     coordinate = Coordinate((0.5, -1.5), 0.25, -0.001, 0.003, "wan")
 
