@@ -162,6 +162,7 @@ class Memberlist:
         stream = Random(0)  # Seeded below, after all arguments have been validated.
         self._core = Core(name, config, stream, check_time(now))
         self._advance = self._core.advance
+        known = known or NOBODY  # Creating a `Roster` is expensive, even an empty one.
         roster = known if isinstance(known, Roster) else Roster(known)
         check_transport(own, config, roster)
         self._table = MemberTable(own, roster, stream)
