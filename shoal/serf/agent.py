@@ -112,6 +112,7 @@ class SerfAgent(Routing):
         if events is None:
             interval = config.gossip_interval or DEFAULT_CONFIG.gossip_interval
             events = serfevents.Config(gossip_interval=interval)
+        self._name = name
         self._hears = hears
         self.events = SerfEvents(
             name,
@@ -155,7 +156,7 @@ class SerfAgent(Routing):
     @property
     def name(self) -> str:
         """This member's name."""
-        return self.membership.name
+        return self._name
 
     @property
     def members(self) -> tuple[Member, ...]:
@@ -198,6 +199,7 @@ class SerfAgent(Routing):
         self.membership.check_invariants()
         self.events.check_invariants()
         self.coordinates.check_invariants()
+        assert self._deadline == (None if self._over else self._earliest_deadline())
 
     # --- outputs and time --------------------------------------------------------------------
 
@@ -213,14 +215,11 @@ class SerfAgent(Routing):
 
         The call has no side effects.
         """
-        if self._over:
-            return None
-        due, own = self.membership.next_timeout(), self.events.next_timeout()
-        return due if own is None else own if due is None or own < due else due
+        return self._deadline
 
     def handle_timeout(self, now: float) -> None:
         """Fire all timers that are due at `now`; an early call does nothing."""
-        if self._advance(now):
+        if self._advance(now) and self._deadline is not None and self._deadline <= self._now:
             self.membership.handle_timeout(self._now)
             self.events.handle_timeout(self._now)
             self._route()

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import deque
 from contextlib import suppress
 from math import isfinite
+from typing import Final
 
 from attrs import frozen
 
@@ -16,6 +17,7 @@ import serfevents
 from memberlist import (
     Address,
     BroadcastFinished,
+    CloseStream,
     JoinFinished,
     Keyring,
     KeyringError,
@@ -29,7 +31,11 @@ from memberlist import (
     MessageReceived,
     NameConflict,
     Node,
+    OpenStream,
     PingCompleted,
+    SendDatagram,
+    SendMessage,
+    SendStream,
     UserStateReceived,
 )
 from serfevents import (
@@ -55,6 +61,9 @@ KEY_ERRORS = {
     KeyChange.USE: "Requested key is not in the keyring",
     KeyChange.REMOVE: "Removing the primary key is not allowed",
 }
+
+#: The types of `memberlist` output that request network I/O, and therefore concern only the caller.
+_EFFECTS: Final = frozenset({SendDatagram, SendMessage, OpenStream, SendStream, CloseStream})
 
 
 @frozen
@@ -119,6 +128,9 @@ class Routing:
         self._outputs: deque[object] = deque()
         self._now = now
         self._over = False
+        # The earliest deadline of `membership` and `events`. Every input ends with a call of
+        # `_route`, which updates the deadline.
+        self._deadline: float | None = None
         self._keyring = keyring
         self._stores_keys = stores_keys
         self._broadcasts: dict[int, int] = {}  # memberlist's number -> serfevents' number
@@ -135,27 +147,39 @@ class Routing:
         """
         if not isfinite(now):
             raise ValueError(f"now must be finite, not {now}")
-        self._now = max(self._now, now)
+        if now > self._now:  # noqa: PLR1730 - `max` would double the time of this method
+            self._now = now
         return not self._over
 
     def _route(self) -> None:
-        """Route outputs between the inner state machines until no output is pending."""
+        """Route all pending outputs of the inner state machines, and update `_deadline`."""
+        membership, events = self.membership, self.events
         while not self._over:
-            if (output := self.membership.poll()) is not None:
-                self._from_membership(output)
-            elif (event := self.events.poll()) is not None:
+            if (output := membership.poll()) is not None:
+                if type(output) in _EFFECTS:
+                    self._outputs.append(output)
+                else:
+                    self._from_membership(output)
+            elif (event := events.poll()) is not None:
                 self._from_events(event)
-            elif obsolete := self.events.obsolete_broadcasts:
+            elif self._numbers and (obsolete := events.obsolete_broadcasts):
                 for number in obsolete:
-                    self.membership.cancel_broadcast(self._numbers[number], self._now)
+                    membership.cancel_broadcast(self._numbers[number], self._now)
             else:
+                self._deadline = self._earliest_deadline()
                 return
+        self._deadline = None
+
+    def _earliest_deadline(self) -> float | None:
+        """Return the earlier deadline of `membership` and `events`; None if no timer is set."""
+        due, own = self.membership.next_timeout(), self.events.next_timeout()
+        return due if own is None else own if due is None or own < due else due
 
     def _from_membership(self, output: memberlist.Output) -> None:
-        """Route one `memberlist` output.
+        """Route one `memberlist` event.
 
         Received messages, received user state and finished broadcasts go only to `serfevents`.
-        Every other output is queued for the caller of `poll`. In addition, member changes and the
+        Every other event is queued for the caller of `poll`. In addition, member changes and the
         results of joins and leaves go to `serfevents`, and completed pings update the coordinates.
         """
         events, now = self.events, self._now

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 import serfevents
-from memberlist import Address, JoinFinished
+from memberlist import Address, JoinFinished, PingCompleted
 from serfevents import Left, Remember
 from shoal.drivers.asyncio_driver import Driver
 from shoal.serf.agent import SerfAgent
@@ -93,7 +93,12 @@ class Running:
 
         An output may refer to a join or a query by ID. The delay lets the code that started the
         join or query register the ID before the output is handled.
+
+        The `PingCompleted` event of a periodic probe is not queued. The event is frequent, and is
+        needed only for the network coordinates, which `SerfAgent` has already updated.
         """
+        if type(output) is PingCompleted and output.ping is None:
+            return
         if not self._outputs:
             asyncio.get_running_loop().call_soon(self._handle_outputs)
         self._outputs.append(output)
