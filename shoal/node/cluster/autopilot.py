@@ -44,7 +44,16 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from raft import AddLearner, Change, DemoteVoter, PromoteLearner, RemoveMember, Role, Status
+from raft import (
+    AddLearner,
+    Change,
+    Configuration,
+    DemoteVoter,
+    PromoteLearner,
+    RemoveMember,
+    Role,
+    Status,
+)
 from raft.promotion import CatchUp, Readiness
 from serfevents.members import Status as MemberStatus
 from shoal.node.cluster.roster import Assignment, Roster, keeps_quorum
@@ -84,6 +93,26 @@ class Autopilot:
         self._rounds: dict[str, CatchUp] = {}
         # When each learner was first seen.
         self._learner_since: dict[str, float] = {}
+
+    def is_settled(self, configuration: Configuration, servers: Mapping[str, ServerInfo]) -> bool:
+        """Return True if `next_change` would have nothing to do, whatever Raft's status is.
+
+        In the usual state of a cluster, the known servers are exactly the voters, their number is
+        odd, and no server has left or has lost entries. This check is much cheaper than building
+        the `Status` for `next_change`.
+        """
+        voters = configuration.voters
+        if self._roster is not None or configuration.learners or configuration.is_joint:
+            return False
+        if self._learner_since:  # `next_change` must discard the state of former learners
+            return False
+        if len(voters) % 2 == 0 or len(voters) != len(servers):
+            return False
+        for id_, known in servers.items():
+            has_left = known.status is MemberStatus.LEFT
+            if id_ not in voters or has_left or known.server.stage is Stage.REGRESSED:
+                return False
+        return True
 
     def next_change(
         self, status: Status, servers: Mapping[str, ServerInfo], now: float

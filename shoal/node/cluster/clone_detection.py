@@ -39,6 +39,7 @@ class CloneDetector:
             skips the check, for a server that has a new disk or no known peers.
 
     Attributes:
+        is_clear: Whether this server may participate in Raft. Only `look` changes the value.
         twin: The name of another live, active member with this server's ID; "" if there is none.
         has_answered: Whether the member `twin` has responded to a ping, which proves that one of
             the two servers runs from a copy of the other's data directory.
@@ -50,11 +51,7 @@ class CloneDetector:
         self._seen = ""
         self.twin = ""
         self.has_answered = False
-
-    @property
-    def is_clear(self) -> bool:
-        """Whether this server may participate in Raft."""
-        return not (self._until is not None or self.twin or self.has_answered)
+        self.is_clear = until is None
 
     def ended(self) -> None:
         """Record that the first join attempt has finished."""
@@ -73,7 +70,7 @@ class CloneDetector:
             self._is_voted_on = True
 
     def look(self, now: float, *, is_disputed: bool) -> None:
-        """Update `twin`, and end the startup check for clones if its deadline has passed.
+        """Update `twin` and `is_clear`; end the startup check if its deadline has passed.
 
         Args:
             now: The current time.
@@ -86,6 +83,7 @@ class CloneDetector:
         is_decided = not (is_disputed or self._is_voted_on)
         if self._until is not None and self._until <= now and is_decided:
             self._until = None
+        self.is_clear = self._until is None and not self.twin
 
     def answered(self, name: str) -> bool:
         """Record a ping response from the member `name`.

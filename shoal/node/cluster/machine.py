@@ -145,6 +145,8 @@ class NodeMachine(SerfAgent):
         self._server_options = keeping
         self._memory = None if keeping is None else keeping.memory
         self._memory_count = self._memory_written = 0
+        # The cluster ID, once the ID has been persisted. The ID never changes afterwards.
+        self._cluster = "" if keeping is None else keeping.memory.cluster
         self._is_led = False
         self._reported: set[str] = set()
         self._started_at = self._reconcile_at = now
@@ -172,7 +174,7 @@ class NodeMachine(SerfAgent):
             name, address, config, events, rng=rng, now=now, tags=self._all_tags(), **options
         )
         self._members_changed()
-        if self._memory is not None and self._memory.cluster:
+        if self._cluster:
             self._enter(now)
 
     # --- queries
@@ -180,7 +182,7 @@ class NodeMachine(SerfAgent):
     @property
     def cluster(self) -> str:
         """The ID of this server's cluster; "" if there is none yet."""
-        return "" if self._memory is None or not self._is_written else self._memory.cluster
+        return self._cluster
 
     @property
     def is_led(self) -> bool:
@@ -198,12 +200,13 @@ class NodeMachine(SerfAgent):
 
     def poll(self) -> object | None:
         """Remove and return the next output, or None. Gossip outputs precede store outputs."""
-        output = super().poll()
-        return self.store.poll() if output is None and self.store is not None else output
+        if self._outputs:
+            return self._outputs.popleft()
+        return None if self.store is None else self.store.poll()
 
     def next_timeout(self) -> float | None:
         """Return when `handle_timeout` is due, or None."""
-        due = super().next_timeout()
+        due = self._deadline
         if self.store is None or self._over:
             return due
         if due is None or self._reconcile_at < due:
@@ -219,10 +222,11 @@ class NodeMachine(SerfAgent):
         is_due = self._reconcile_at <= now
         if is_due:
             self._look()
-        if self.takes_part:
+        is_active = self._clone_detector.is_clear
+        if is_active:
             self.store.handle_timeout(now)
         if is_due:
-            if self.takes_part:
+            if is_active:
                 self._care()
             # Set the deadline after `_care`, because a change to this server's tag resets the
             # deadline to `now`.
@@ -238,12 +242,13 @@ class NodeMachine(SerfAgent):
         `server` shows that `cluster` has had a leader. In that case, this method returns False
         until the cluster ID has been persisted.
         """
-        self._advance(now)
-        memory, known = self._memory, self.servers.get(server)
-        if memory is None or self._over or not self.takes_part:
+        if not self._advance(now) or not self._clone_detector.is_clear:
             return False
-        if memory.cluster:
-            return self._is_written and memory.cluster == cluster
+        if self._cluster:
+            return self._cluster == cluster
+        memory, known = self._memory, self.servers.get(server)
+        if memory is None or memory.cluster:  # not a server, or the cluster ID is being persisted
+            return False
         if known is not None and (known.server.stage, known.server.cluster) == (
             Stage.MEMBER,
             cluster,
@@ -283,6 +288,7 @@ class NodeMachine(SerfAgent):
         self._memory_written = number
         if self._is_written:
             if self._memory is not None and self._memory.cluster:
+                self._cluster = self._memory.cluster
                 self._enter(self._now)
             self._announce()
 
@@ -353,18 +359,19 @@ class NodeMachine(SerfAgent):
 
         A clone is another member that runs from a copy of this server's data directory.
         """
-        store, lookout, took_part = self.store, self._clone_detector, self.takes_part
+        store, lookout = self.store, self._clone_detector
         assert store is not None
+        took_part = lookout.is_clear
         lookout.look(self._now, is_disputed=self.membership.is_disputed)
         if lookout.twin and not lookout.has_answered:
             with suppress(memberlist.MemberlistError):  # the ping is retried
                 self.membership.ping(lookout.twin, self._now)
             self._route()
-        if self.takes_part != took_part:
+        if lookout.is_clear != took_part:
             if store.raft.role is raft.Role.LEADER:
                 store.step_down(self._now)
             self._announce()
-        self._took_part = self._took_part or self.takes_part
+        self._took_part = self._took_part or lookout.is_clear
 
     @property
     def _is_written(self) -> bool:
@@ -407,7 +414,8 @@ class NodeMachine(SerfAgent):
                 self._found(memory, keeping)
             return
         is_led = self._is_led or store.raft.leader is not None or store.raft.commit_index > 1
-        has_regressed = store.raft.status().regressed
+        # A regressed server cannot be the leader, and the leader's status is expensive to build.
+        has_regressed = store.raft.role is not raft.Role.LEADER and store.raft.status().regressed
         if (is_led, has_regressed) != (self._is_led, self._has_regressed):
             self._is_led, self._has_regressed = is_led, has_regressed
             self._announce()

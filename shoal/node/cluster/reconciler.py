@@ -95,9 +95,13 @@ class Reconciler:
 
     def _change_membership(self, servers: Mapping[str, ServerInfo], now: float) -> None:
         """Propose the autopilot's next configuration change; a later call retries if needed."""
-        status = self._store.raft.status()
-        changed_at = status.configuration_index
-        if changed_at > self._confirmed and self._store.confirm_change(now):
+        server = self._store.raft
+        changed_at = server.configuration_index
+        is_confirmed = changed_at <= self._confirmed
+        if is_confirmed and self._autopilot.is_settled(server.configuration, servers):
+            return
+        status = server.status()
+        if not is_confirmed and self._store.confirm_change(now):
             self._confirmed = changed_at
         change = self._autopilot.next_change(status, servers, now)
         if change is not None:
