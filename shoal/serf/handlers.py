@@ -21,7 +21,8 @@ from contextlib import suppress
 
 from attrs import frozen
 
-from serfevents import Member, MembersChanged, QueryReceived, UserEventReceived
+from memberlist import MemberlistError
+from serfevents import Member, MembersChanged, QueryReceived, SerfEventsError, UserEventReceived
 from shoal.serf.event_filters import KINDS, Filter, Happening, kind_of, parse_filters, title
 from shoal.serf.journal import Journal
 
@@ -126,7 +127,8 @@ class Handlers:
         scripts: The initial scripts, each with its event filter. `change` replaces the scripts.
         own: Returns the local member.
         respond: Called with a query's ID and a script's output, which is the response to the query.
-            The callback may raise `ValueError` if the response can't be sent.
+            If the callback raises `SerfEventsError`, `MemberlistError` or `ValueError` because the
+            response can't be sent, a warning is logged.
         journal: The log.
     """
 
@@ -175,7 +177,7 @@ class Handlers:
                 environment(happening, self._own()),
                 standard_input(happening),
             )
-        except OSError as error:
+        except (OSError, ValueError) as error:
             self._journal.error("agent", f"Error invoking script '{script.command}': {error}")
             return
         finally:
@@ -188,7 +190,7 @@ class Handlers:
         elif isinstance(happening, QueryReceived) and output:
             try:
                 self._respond(happening.query, output)
-            except ValueError as error:
+            except (SerfEventsError, MemberlistError, ValueError) as error:
                 text = f"Failed to respond to query '{happening.name}': {error}"
                 self._journal.warn("agent", text)
 
@@ -203,6 +205,7 @@ async def run_script(command: str, variables: Mapping[str, str], given: bytes) -
 
     Raises:
         OSError: The command can't be started.
+        ValueError: The command contains a NUL character.
     """
     process = await asyncio.create_subprocess_exec(
         "/bin/sh",

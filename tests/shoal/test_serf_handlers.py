@@ -8,7 +8,17 @@ from pathlib import Path
 
 import pytest
 
-from serfevents import Change, Member, MembersChanged, QueryReceived, Status, UserEventReceived
+from memberlist import NotRunning
+from serfevents import (
+    Change,
+    Member,
+    MembersChanged,
+    PayloadTooLarge,
+    QueryReceived,
+    Status,
+    UnknownQuery,
+    UserEventReceived,
+)
 from shoal.serf.event_filters import Filter, Happening, kind_of, parse_filters, title
 from shoal.serf.handlers import (
     OUTPUT_MAX,
@@ -40,7 +50,7 @@ class Host:
     def __init__(self, *scripts: str) -> None:
         self.lines: list[str] = []
         self.responses: list[tuple[int, bytes]] = []
-        self.refusal = ""
+        self.refusal: Exception | None = None
         journal = Journal(clock=lambda: 0.0)
         journal.listen("trace", self.lines.append)
         parsed = [script for text in scripts for script in parse_script(text)]
@@ -48,7 +58,7 @@ class Host:
 
     def _respond(self, query: int, payload: bytes) -> None:
         if self.refusal:
-            raise ValueError(self.refusal)
+            raise self.refusal
         self.responses.append((query, payload))
 
     def run(self, *happenings: Happening, until: Callable[[Host], object]) -> None:
@@ -57,7 +67,8 @@ class Host:
             for happening in happenings:
                 self.handlers.handle(happening)
             async with asyncio.timeout(60.0):
-                while not until(self):  # noqa: ASYNC110 - what it waits for is no future
+                while not until(self):
+                    assert not task.done(), task.exception()
                     await asyncio.sleep(0.01)
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
@@ -199,13 +210,25 @@ def test_a_failing_script_responds_nothing() -> None:
     assert host.said("[ERR] agent: Error invoking script 'echo answer; exit 3': exit status 3")
 
 
-def test_a_response_that_cannot_be_sent_is_logged() -> None:
-    host = Host("query=echo answer")
-    host.refusal = "too late"
+@pytest.mark.parametrize(
+    "error",
+    [UnknownQuery(77, "expired"), PayloadTooLarge("response", 2000, 1024), NotRunning("stopped")],
+)
+def test_a_rejected_response_is_logged_and_later_scripts_run(error: Exception) -> None:
+    host = Host("query=echo answer", "user=echo deployed")
+    host.refusal = error
 
-    host.run(LOAD, until=lambda host: host.said("too late"))
+    host.run(LOAD, DEPLOY, until=lambda host: host.said("output: deployed"))
 
-    assert host.said("[WARN] agent: Failed to respond to query 'load': too late")
+    assert host.said(f"[WARN] agent: Failed to respond to query 'load': {error}")
+
+
+def test_a_command_with_a_nul_is_logged_and_later_scripts_run() -> None:
+    host = Host("user=echo \0", "user=echo deployed")
+
+    host.run(DEPLOY, until=lambda host: host.said("output: deployed"))
+
+    assert host.said("embedded null byte")
 
 
 def test_only_the_end_of_much_output_is_kept() -> None:
