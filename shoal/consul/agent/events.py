@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import msgpack
 
-from serfevents import UserEventReceived
+from serfevents import PayloadTooLarge, UserEventReceived
 from shoal.consul.agent.local import LocalState
 from shoal.consul.agent.node import ConsulNode
 from shoal.consul.errors import ConsulError
@@ -75,10 +75,13 @@ class Events:
         payload = encode_event(event)
         try:
             await self._node.fire(PREFIX + event["Name"], payload)
-        except Refused:
-            when = "before" if len(PREFIX + event["Name"]) + len(payload) > SIZE_MAX else "after"
-            limit = f"user event exceeds configured limit of {SIZE_MAX} bytes {when} encoding"
-            text = f'error broadcasting event to segment "": {limit}'
+        except Refused as error:
+            reason = str(error)
+            if isinstance(error.__cause__, PayloadTooLarge):
+                size = len(PREFIX + event["Name"]) + len(payload)
+                when = "before" if size > SIZE_MAX else "after"
+                reason = f"user event exceeds configured limit of {SIZE_MAX} bytes {when} encoding"
+            text = f'error broadcasting event to segment "": {reason}'
             raise ConsulError(500, f"1 error occurred:\n\t* {text}\n\n") from None
 
     def received(self, name: str) -> list[dict[str, Any]]:

@@ -636,3 +636,18 @@ def test_a_joining_agent_is_in_the_catalog_immediately(
 
     monkeypatch.setattr(leading, "LOOK", 1000.0)
     with_agent(configured(tmp_path), then)
+
+
+@pytest.mark.slow
+def test_a_rejected_event_is_reported_with_the_actual_reason(tmp_path: Path) -> None:
+    event = {"ID": "1", "Name": "deploy", "Payload": None, "Version": 1}
+    event |= dict.fromkeys(("NodeFilter", "ServiceFilter", "TagFilter"), "")
+
+    async def then(agent: ServingAgent) -> None:
+        with pytest.raises(ConsulError, match="exceeds configured limit of 512 bytes before"):
+            await agent.events.fire(event | {"Payload": bytes(600)})
+        agent.node._call(agent.node.machine.leave)
+        with pytest.raises(ConsulError, match=r"error broadcasting event.*(leav|left)"):
+            await agent.events.fire(event)
+
+    with_agent(configured(tmp_path), then)
