@@ -280,13 +280,16 @@ class Agent:
             tasks.create_task(self.events.run())
             tasks.create_task(report_place(self.node, self.link, self.own_token, self.rng))
 
+    def _check_watches(self, settings: Settings) -> None:
+        """Raise `ConfigurationError` if `settings` has watches but HTTP is disabled."""
+        if settings.watches and not self.http_address[1]:
+            raise ConfigurationError("watches require the HTTP interface: set ports.http")
+
     def _watch(self) -> None:
         """Start the configured watches, after cancelling any watches that are already running."""
         if self._watching is not None:
             self._watching.cancel()
         self._watched_by = self.own_token()
-        if self.settings.watches and not self.http_address[1]:
-            raise ConfigurationError("watches require the HTTP interface: set ports.http")
         url = f"http://{format_address(self.http_address)}"
         self._watching = self._in_background(
             partial(follow, self.settings.watches, url, self._watched_by)
@@ -578,8 +581,7 @@ class Agent:
         """Reload the configuration.
 
         Raises:
-            ConfigurationError: The configuration is invalid, and nothing has changed. Also raised,
-                after the new settings are stored, if they add watches but HTTP is disabled.
+            ConfigurationError: The configuration is invalid; nothing has changed.
         """
         self._apply_reload(self.settings if self._read_again is None else self._read_again())
 
@@ -587,6 +589,7 @@ class Agent:
         """Apply the reloadable settings, and warn about changes that need a restart."""
         if self._read_again is not None:
             before, settings = self.settings, renewed(self.settings, read)
+            self._check_watches(settings)
             register_files(self.local, settings)
             self.settings = settings
             self.local.keeps_output = not settings.discard_check_output

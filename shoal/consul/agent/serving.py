@@ -25,6 +25,7 @@ class ServingAgent(Agent):
         settings = self.settings
         self._closing.push_async_callback(self._web.close)
         self.http_address, self.https_address = await self._web.listen()
+        self._check_watches(settings)
         self._watch()
         if settings.dns_port >= 0:
             port = settings.dns_port

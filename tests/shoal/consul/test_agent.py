@@ -651,3 +651,24 @@ def test_a_rejected_event_is_reported_with_the_actual_reason(tmp_path: Path) -> 
             await agent.events.fire(event)
 
     with_agent(configured(tmp_path), then)
+
+
+@pytest.mark.slow
+def test_a_reload_that_adds_watches_without_http_changes_nothing(tmp_path: Path) -> None:
+    ports = PORTS | {"http": -1}
+
+    async def then(agent: ServingAgent) -> None:
+        before = agent.settings, dict(agent.tokens)
+        configured(
+            tmp_path,
+            ports=ports,
+            service={"name": "web"},
+            acl={"tokens": {"agent": "new"}},
+            watches=[{"type": "key", "key": "a", "args": ["true"]}],
+        )
+        with pytest.raises(ConfigurationError, match="watches require the HTTP interface"):
+            agent.reload()
+        assert (agent.settings, agent.tokens) == before
+        assert not agent.local.services
+
+    with_agent(configured(tmp_path, ports=ports), then)
