@@ -13,6 +13,7 @@ from shoal.consul.rules.text import check_uuid
 from shoal.consul.state.access import READ, WRITE
 from shoal.consul.state.coordinates import by_distance
 from shoal.consul.state.draft import Draft
+from shoal.consul.state.health import readable
 from shoal.consul.state.inventory import (
     checks_of,
     describe_instance,
@@ -260,6 +261,10 @@ def holdings(state: Reader, name: str) -> Found:
     """Return the node `name` with its services and checks, in their stored form.
 
     The `consul` service and the `serfHealth` check are omitted, because the leader writes them.
+
+    A service and its checks are included only if the token has `service:read` for the service, or
+    `node:write` for the node. An agent's token has `node:write`, and the agent must see an obsolete
+    service in order to deregister the service.
     """
     record = find_node(state, name)
     if record is None or not state.access.allows("node", record["Node"], READ):
@@ -270,6 +275,13 @@ def holdings(state: Reader, name: str) -> Found:
         for check in checks_of(state, name)
         if check["CheckID"] != SERF_HEALTH and check["ServiceID"] != CONSUL
     ]
+    if not state.access.allows("node", record["Node"], WRITE):
+        services = [
+            service
+            for service in services
+            if state.access.allows("service", service["Service"], READ)
+        ]
+        checks = [*readable(state, checks)]
     return Found([record, services, checks], 0)
 
 

@@ -353,3 +353,26 @@ def test_an_expired_token_has_no_permissions_in_any_lookup(state: State) -> None
     assert look_up(59.0).value["Default"] == "deny"
     with pytest.raises(ConsulError, match="ACL not found"):
         look_up(60.0)
+
+
+@pytest.mark.parametrize(
+    ("rules", "expected"),
+    [
+        ('node "n" { policy = "read" }', []),
+        ('node "n" { policy = "read" } service "web" { policy = "read" }', ["web"]),
+        ('node "n" { policy = "write" }', ["db", "web"]),
+    ],
+)
+def test_anti_entropy_reads_need_service_read_or_node_write(
+    state: State, rules: str, expected: list[str]
+) -> None:
+    state.write(catalog.register, node("n", Check={"CheckID": "disk", "Name": "disk"}), "dc1")
+    for name in ("db", "web"):
+        check = {"CheckID": name, "Name": name, "ServiceID": name}
+        state.write(catalog.register, node("n", Service={"Service": name}, Check=check), "dc1")
+    allow(state, rules)
+
+    _, services, checks = state.read(catalog.holdings, "n").value
+
+    assert [service["ID"] for service in services] == expected
+    assert {check["CheckID"] for check in checks} == {"disk", *expected}
