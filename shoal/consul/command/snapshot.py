@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 from contextlib import suppress
 from pathlib import Path
@@ -12,9 +13,9 @@ from kvstore.snapshots.snapshot import SnapshotReader
 from kvstore.store import Store
 from shoal.consul.command.columns import columns
 from shoal.consul.command.line import Command, CommandError, Line
-from shoal.consul.command.takeover import take_over
+from shoal.consul.command.takeover import omission_warnings, take_over
 from shoal.consul.rules.archives import BadArchive, unpack
-from shoal.consul.rules.original_snapshots import is_original, read_records
+from shoal.consul.rules.original_snapshots import is_original, read_omitted, read_records
 from shoal.consul.state.tree import ROOT
 from shoal.serf.files import replace
 
@@ -54,6 +55,8 @@ def _take_over(line: Line, state: bytes) -> int:
     try:
         for told in take_over(line.client, read_records(state)):
             print(f"Imported {told}", flush=True)
+        for warning in omission_warnings(read_omitted(state)):
+            print(f"Warning: {warning}", file=sys.stderr)
     except BadArchive as error:
         raise CommandError(f"Error restoring snapshot: {error}") from None
     return 0

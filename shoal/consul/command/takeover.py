@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
 from shoal.consul.command.client import Client, RequestError
+from shoal.consul.state import autopilot
 
 Record: TypeAlias = dict[str, Any]
 
@@ -53,6 +54,19 @@ def take_over(client: Client, records: Mapping[str, list[Record]]) -> Iterator[s
         path = f"/v1/kv/{record['Key']}"
         client.ask("PUT", path, record["Value"], {"flags": str(record["Flags"])})
     yield f"keys: {len(records['keys'])}"
+
+
+def omission_warnings(omitted: Mapping[str, list[Any]]) -> Iterator[str]:
+    """Yield a warning for each omitted record type, and for each non-default autopilot setting."""
+    for kind, records in omitted.items():
+        if kind == "autopilot":
+            for record in records:
+                for name, default in autopilot.DEFAULT.items():
+                    if (value := record.get(name, default)) != default:
+                        setting = f"the autopilot setting {name}"
+                        yield f"{setting} is not imported ({json.dumps(value)} in the snapshot)"
+        elif records:
+            yield f"{kind} are not imported ({len(records)} in the snapshot)"
 
 
 def _rights(client: Client, records: Mapping[str, list[Record]]) -> Iterator[str]:

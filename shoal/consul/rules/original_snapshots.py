@@ -8,6 +8,7 @@ Source: Consul agent/consul/fsm/{snapshot,snapshot_oss}.go, agent/structs/struct
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, Final
 
 import msgpack
@@ -16,7 +17,7 @@ from shoal.consul.rules.archives import BadArchive
 
 #: The record types that are imported, by type byte. Sessions are not imported, because a session is
 #: valid only in the cluster that created it. All other record types are skipped too, such as
-#: coordinates, auth methods, binding rules, autopilot settings and service mesh records.
+#: coordinates and the types in `_OMITTED`.
 _TYPES: Final = {
     0: "registrations",
     2: "keys",
@@ -24,6 +25,15 @@ _TYPES: Final = {
     17: "tokens",
     19: "policies",
     23: "roles",
+}
+
+#: The record types that an operator configures but that are not imported, by type byte.
+_OMITTED: Final = {
+    27: "auth methods",
+    25: "binding rules",
+    12: "intentions",
+    22: "config entries",
+    9: "autopilot",
 }
 
 #: The first bytes of the header, which is a map with one field.
@@ -43,14 +53,27 @@ def read_records(state: bytes) -> dict[str, list[dict[str, Any]]]:
     Raises:
         BadArchive: `state` is damaged.
     """
-    found: dict[str, list[dict[str, Any]]] = {kind: [] for kind in _TYPES.values()}
+    return _read(state, _TYPES)
+
+
+def read_omitted(state: bytes) -> dict[str, list[Any]]:
+    """Return the configuration records that an import omits, grouped by record type.
+
+    Raises:
+        BadArchive: `state` is damaged.
+    """
+    return _read(state, _OMITTED)
+
+
+def _read(state: bytes, types: Mapping[int, str]) -> dict[str, list[Any]]:
+    found: dict[str, list[Any]] = {kind: [] for kind in types.values()}
     unpacker = msgpack.Unpacker(unicode_errors="surrogateescape", max_buffer_size=0)
     unpacker.feed(state)
     try:
         unpacker.unpack()
         while type_ := unpacker.read_bytes(1):
             record = unpacker.unpack()
-            kind = _TYPES.get(type_[0])
+            kind = types.get(type_[0])
             if kind == "keys":
                 value = record["Value"] or ""
                 record["Value"] = value.encode(errors="surrogateescape")

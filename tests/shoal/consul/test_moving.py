@@ -9,11 +9,13 @@ from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import urlopen
 
+import msgpack
 import pytest
 
 from shoal.consul.agent import data_import
 from shoal.consul.agent.local import LocalState
 from shoal.consul.command.main import run
+from shoal.consul.rules.archives import pack, unpack
 from shoal.consul.testing import Server, server
 from tests.shoal.consul.test_datacenters import ask
 
@@ -35,7 +37,9 @@ def restore(
         monkeypatch.setenv("CONSUL_HTTP_ADDR", f"{consul.host}:{consul.port}")
         monkeypatch.setenv("CONSUL_HTTP_TOKEN", MASTER)
         assert run(["snapshot", "restore", str(SNAPSHOT)]) == 0
-        return capsys.readouterr().out
+        printed = capsys.readouterr()
+        assert "not imported" not in printed.err
+        return printed.out
 
     return restored
 
@@ -75,6 +79,30 @@ def test_the_other_records_are_imported_when_acls_are_disabled(
     with server() as consul:
         assert restore(consul).splitlines()[0].endswith("because ACLs are disabled in this cluster")
         assert len(ask(consul, "GET", "/v1/kv/?keys")) == 3
+
+
+@pytest.mark.slow
+def test_a_restore_warns_about_records_that_are_not_imported(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    meta, state = unpack(SNAPSHOT.read_bytes())
+    # The type bytes are the ones that Consul 1.7.3 writes.
+    for type_ in (27, 25, 25, 12, 22):
+        state += bytes([type_]) + msgpack.packb({})
+    state += bytes([9]) + msgpack.packb({"MaxTrailingLogs": 77, "MinQuorum": 0})
+    file = tmp_path / "old.snap"
+    file.write_bytes(pack(meta | {"Size": len(state)}, state))
+
+    with server() as consul:
+        assert run(["snapshot", "restore", f"-http-addr={consul.url}", str(file)]) == 0
+
+    assert [line for line in capsys.readouterr().err.splitlines() if "not imported" in line] == [
+        "Warning: auth methods are not imported (1 in the snapshot)",
+        "Warning: binding rules are not imported (2 in the snapshot)",
+        "Warning: intentions are not imported (1 in the snapshot)",
+        "Warning: config entries are not imported (1 in the snapshot)",
+        "Warning: the autopilot setting MaxTrailingLogs is not imported (77 in the snapshot)",
+    ]
 
 
 def saved(folder: Path, name: str, content: object) -> None:
