@@ -238,13 +238,18 @@ def _broken_promises(settings: Settings) -> Iterator[str]:
 
 
 def _problems(settings: Settings) -> Iterator[str]:
-    """Yield Consul's error messages for invalid values of single settings."""
+    """Yield error messages for invalid values of single settings."""
     for key in KEYS:
         if (
             key.key.startswith("ports.")
             and not -1 <= (port := getattr(settings, key.name)) < 65_536
         ):
             yield f"{key.key}: invalid port: {port}"
+    advice = "use 0 to select a free port"
+    if settings.serf_lan_port == -1:
+        yield f"ports.serf_lan cannot be -1: LAN gossip cannot be disabled; {advice}"
+    if settings.server and settings.server_port == -1:
+        yield f"ports.server cannot be -1: a server needs this port; {advice}"
     if not 1 <= settings.raft_multiplier <= 10:
         value = f"performance.raft_multiplier cannot be {settings.raft_multiplier}"
         yield f"{value}. Must be between 1 and 10"
