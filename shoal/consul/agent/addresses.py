@@ -7,6 +7,7 @@ Source: github.com/hashicorp/go-sockaddr/template.
 
 from __future__ import annotations
 
+import logging
 import re
 import shlex
 import socket
@@ -18,6 +19,8 @@ import ifaddr
 from attrs import frozen
 
 from shoal.net.local_address import own_host
+
+LOGGER = logging.getLogger("shoal.consul.addresses")
 
 _TEMPLATE: Final = re.compile(r"\{\{(.*?)\}\}")
 
@@ -74,6 +77,26 @@ class Place:
 
 
 Places: TypeAlias = list[Place]
+
+#: The predicate for each flag of the filter `include "flags" NAME`.
+_FLAGS: Final[dict[str, Callable[[Place], bool]]] = {
+    "forwardable": lambda place: place.is_forwardable,
+    "global unicast": lambda place: place.is_forwardable,
+    "link-local unicast": lambda place: place.address.is_link_local,
+    "loopback": lambda place: place.address.is_loopback,
+    "up": lambda _: True,
+}
+
+#: The other flags of go-sockaddr, which match no address here.
+_UNSUPPORTED_FLAGS: Final = (
+    "broadcast",
+    "down",
+    "interface-local multicast",
+    "link-local multicast",
+    "multicast",
+    "point-to-point",
+    "unspecified",
+)
 
 
 def machine() -> Places:
@@ -183,19 +206,37 @@ def _named(places: Places, name: str) -> Places:
     return [place for place in places if place.name == name]
 
 
+def _include(places: Places, kind: str, wanted: str) -> Places:
+    """Return the addresses that match the template filter `include KIND WANTED`.
+
+    Raises:
+        ValueError: The filter is invalid.
+    """
+    if kind != "flags":
+        return [place for place in places if _fits(place, kind, wanted)]
+    for flag in map(str.strip, wanted.lower().split("|")):
+        if flag in _FLAGS:
+            places = [*filter(_FLAGS[flag], places)]
+        elif flag in _UNSUPPORTED_FLAGS:
+            LOGGER.warning("the address flag %r is not supported, and matches no address", flag)
+            places = []
+        else:
+            raise ValueError(f"unknown flag {flag!r}; use one of {', '.join(_FLAGS)}")
+    return places
+
+
+def _exclude(places: Places, kind: str, wanted: str) -> Places:
+    """Return the addresses that `_include` omits."""
+    included = _include(places, kind, wanted)
+    return [place for place in places if place not in included]
+
+
 def _fits(place: Place, kind: str, wanted: str) -> bool:
-    """Return whether an address matches the template filter `include KIND WANTED`."""
+    """Return whether an address matches a template filter of any kind except "flags"."""
     if kind == "network":
         return place.address in ip_network(wanted, strict=False)
     if kind == "rfc":
         return any(_is_defined_by(place, number.strip()) for number in wanted.split("|"))
-    if kind == "flags":
-        flags = {
-            "up": True,
-            "forwardable": place.is_forwardable,
-            "loopback": place.address.is_loopback,
-        }
-        return all(flags.get(flag, False) for flag in wanted.lower().split("|"))
     return re.search(wanted, place.attribute(kind), re.IGNORECASE) is not None
 
 
@@ -234,10 +275,8 @@ _FUNCTIONS: Final[dict[str, Callable[..., Places | str]]] = {
     "GetInterfaceIP": lambda places, name: _first(_named(places, name)),
     "GetPrivateIP": lambda places: _first(_private(places)),
     "GetPublicIP": lambda places: _first(_public(places)),
-    "include": lambda places, kind, wanted: [each for each in places if _fits(each, kind, wanted)],
-    "exclude": lambda places, kind, wanted: [
-        each for each in places if not _fits(each, kind, wanted)
-    ],
+    "include": _include,
+    "exclude": _exclude,
     "sort": _sort,
     "limit": lambda places, count: places[: int(count)],
     "attr": lambda places, name: places[0].attribute(name) if places else "",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -11,6 +12,8 @@ from attrs import define
 #: The error handler with which `decode` and `encode` preserve bytes that are not valid UTF-8.
 BYTES: Final = "surrogateescape"
 
+_STATUSES: Final = ("passing", "warning", "critical")
+
 
 class Lookup(NamedTuple):
     """Identifies data that a template reads from Consul, such as one KV key or one service.
@@ -18,8 +21,8 @@ class Lookup(NamedTuple):
     Attributes:
         kind: The kind of data: "datacenters", "key", "nodes", "service", "services" or "tree".
         name: The key, prefix or service to look up, optionally followed by `@DATACENTER`. A service
-            has the form `[TAG.]NAME[|STATUS]`. Kinds that list all nodes, services or datacenters
-            need no name.
+            has the form `[TAG.]NAME[|STATUS,...]`. Kinds that list all nodes, services or
+            datacenters need no name.
     """
 
     kind: str
@@ -81,6 +84,21 @@ def request_for(lookup: Lookup) -> Request:
     return KINDS[lookup.kind](name, options)
 
 
+def parse_statuses(text: str) -> set[str]:
+    """Return the health statuses that a list such as "passing,warning" selects.
+
+    The word "any" selects all statuses, and an empty list selects "passing".
+
+    Raises:
+        ValueError: A status is unknown.
+    """
+    words: list[str] = re.findall(r"\w+", text) or ["passing"]
+    for word in words:
+        if word not in {*_STATUSES, "any"}:
+            raise ValueError(f"unknown service status {word!r}; use {', '.join(_STATUSES)} or any")
+    return set(_STATUSES if "any" in words else words)
+
+
 def _key(name: str, options: dict[str, str]) -> Request:
     def read(found: Any) -> str | None:
         return None if found is None else _text(found[0]["Value"])
@@ -104,14 +122,11 @@ def _tree(name: str, options: dict[str, str]) -> Request:
 def _service(name: str, options: dict[str, str]) -> Request:
     tag, _, name = name.rpartition(".")
     name, _, wanted = name.partition("|")
+    statuses = parse_statuses(wanted)
 
     def read(found: Any) -> list[Service]:
         every = [_instance(instance) for instance in found or ()]
-        kept = [
-            instance
-            for instance in every
-            if wanted == "any" or instance.status in (wanted or "passing")
-        ]
+        kept = [instance for instance in every if instance.status in statuses]
         return sorted(kept, key=lambda instance: (instance.node, instance.id))
 
     more = {"tag": tag} if tag else {}

@@ -12,7 +12,7 @@ from attrs import frozen
 from jinja2.ext import Extension
 from jinja2.lexer import TOKEN_DATA, Token, TokenStream
 
-from shoal.consul.templates.lookups import Lookup
+from shoal.consul.templates.lookups import Lookup, parse_statuses
 
 #: The placeholder for missing data. The placeholder and all its attributes render as "".
 _UNKNOWN: Final = jinja2.ChainableUndefined()
@@ -109,7 +109,9 @@ class Template:
 
         def service(name: str, status: str = "passing") -> Any:
             name, at, datacenter = str(name).partition("@")
-            return find("service", f"{name}|{status}{at}{datacenter}")
+            name = f"{name}|{status}"
+            parse_statuses(name.partition("|")[2])  # raises if a status is unknown
+            return find("service", f"{name}{at}{datacenter}")
 
         functions = {
             "datacenters": lambda: find("datacenters"),

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from shoal.consul.command.client import Client, Reply, Target
-from shoal.consul.templates.lookups import Lookup
+from shoal.consul.templates.lookups import Lookup, request_for
 from shoal.consul.templates.rendering import Template, TemplateFault
 from shoal.consul.templates.running import Job, Runner, read_job
 from shoal.consul.testing import Server, server
@@ -166,3 +166,33 @@ def test_a_malformed_response_is_retried(
 
     assert Runner(client(consul), [Job(source, target)]).run(once=True) == 0
     assert target.read_text() == "red"
+
+
+@pytest.mark.parametrize(
+    ("status", "expected"),
+    [
+        ("", ["passing"]),
+        ("warning", ["warning"]),
+        ("passing, warning", ["passing", "warning"]),
+        ("passing|critical", ["critical", "passing"]),
+        ("warning,any", ["critical", "passing", "warning"]),
+    ],
+)
+def test_a_service_lookup_selects_instances_by_status(status: str, expected: list[str]) -> None:
+    entries = [
+        {
+            "Node": {"Node": "n", "Address": "10.0.0.1", "Meta": None},
+            "Service": {"ID": each, "Service": "web", "Address": "", "Tags": None, "Meta": None},
+            "Checks": [{"Status": each}],
+        }
+        for each in ("passing", "warning", "critical")
+    ]
+    (lookup,) = Template(f"{{{{ service('web', '{status}') }}}}", "t").render({}, {}).used
+
+    assert [instance.status for instance in request_for(lookup).read(entries)] == expected
+
+
+@pytest.mark.parametrize("status", ["notpassing", "passing,warn"])
+def test_an_unknown_service_status_is_an_error(status: str) -> None:
+    with pytest.raises(TemplateFault, match="unknown service status"):
+        Template(f"{{{{ service('web', '{status}') }}}}", "t").render({}, {})
