@@ -19,8 +19,8 @@ from shoal.consul.rules.shapes import (
     duration,
     list_of,
     moment,
-    number,
     texts,
+    unsigned,
 )
 from shoal.consul.state import policies, tokens
 from shoal.consul.state.access import READ, WRITE
@@ -50,7 +50,7 @@ _LINK: Final = Shape("ACLLink", {"ID": TEXT, "Name": TEXT})
 _SERVICE: Final = Shape("ACLServiceIdentity", {"ServiceName": TEXT, "Datacenters": texts})
 _NODE: Final = Shape("ACLNodeIdentity", {"NodeName": TEXT, "Datacenter": TEXT})
 _IDENTITIES: Final = {"ServiceIdentities": list_of(_SERVICE), "NodeIdentities": list_of(_NODE)}
-_STAMPS: Final = {"Hash": any_value, "CreateIndex": number, "ModifyIndex": number}
+_STAMPS: Final = {"Hash": any_value, "CreateIndex": unsigned, "ModifyIndex": unsigned}
 
 _POLICY: Final = Shape(
     "structs.ACLPolicy",

@@ -20,6 +20,7 @@ from shoal.consul.rules.shapes import (
     map_of,
     number,
     texts,
+    unsigned,
 )
 from shoal.parsing.durations import format_duration
 
@@ -46,8 +47,8 @@ SERVICE: Final = Shape(
         "EnableTagOverride": FLAG,
         "Proxy": any_value,
         "Connect": any_value,
-        "CreateIndex": number,
-        "ModifyIndex": number,
+        "CreateIndex": unsigned,
+        "ModifyIndex": unsigned,
     },
 )
 
@@ -112,8 +113,8 @@ CHECK: Final = Shape(
         "Type": TEXT,
         "ExposedPort": number,
         "Definition": definition,
-        "CreateIndex": number,
-        "ModifyIndex": number,
+        "CreateIndex": unsigned,
+        "ModifyIndex": unsigned,
     },
 )
 
@@ -126,8 +127,8 @@ NODE: Final = Shape(
         "Datacenter": TEXT,
         "TaggedAddresses": PAIRS,
         "Meta": PAIRS,
-        "CreateIndex": number,
-        "ModifyIndex": number,
+        "CreateIndex": unsigned,
+        "ModifyIndex": unsigned,
     },
 )
 

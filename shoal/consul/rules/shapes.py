@@ -129,8 +129,8 @@ def any_value(value: Any, field: str) -> Any:  # noqa: ARG001 (the signature of 
 
 
 def number(value: Any, field: str) -> int:
-    """Read an integer that fits in Go's `int64` or `uint64`."""
-    if isinstance(value, bool) or not isinstance(value, int) or not -(2**63) <= value < 2**64:
+    """Read an integer that fits in Go's `int64`."""
+    if isinstance(value, bool) or not isinstance(value, int) or not -(2**63) <= value < 2**63:
         raise _wrong(value, field, "int")
     return value
 
