@@ -34,13 +34,13 @@ async def lead(node: shoal.Node) -> None:
 
 
 async def main(name: str, address: str, *others: str) -> None:
-    """Run one of three servers; after losing the leadership, the server campaigns again."""
+    """Run one of three servers; the server campaigns again after a lost leadership or an outage."""
     async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
         while True:
             try:
                 await lead(node)
-            except shoal.LockLost as error:
-                print(f"{name} is no longer the leader: {error}", file=sys.stderr, flush=True)
+            except (shoal.LockLost, shoal.NoAnswer, shoal.OutcomeUnknown) as error:
+                print(f"{name} is not the leader: {error}", file=sys.stderr, flush=True)
 
 
 if __name__ == "__main__":

@@ -1,14 +1,17 @@
 """The framework examples and their page in the manual, run as real processes."""
 
+import asyncio
 import json
 import os
 import re
+import runpy
 import signal
 import subprocess
 import sys
 import time
 from contextlib import suppress
 from itertools import groupby
+from unittest.mock import AsyncMock, Mock
 
 import httpx
 import pytest
@@ -123,6 +126,23 @@ def test_celery_beat_runs_on_one_process_and_fails_over(start, tmp_path):
         return found
 
     kill_the_leader(processes, senders)
+
+
+@pytest.mark.parametrize("example", ["apscheduler_leader.py", "celery_beat.py"])
+def test_a_scheduler_campaigns_again_after_an_outage(example, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    main = runpy.run_path(str(ROOT / "examples" / example))["main"]
+    is_async = example == "apscheduler_leader.py"
+    errors = [
+        shoal.NoAnswer("outage", sent=False),
+        shoal.OutcomeUnknown("outage"),
+        shoal.NotRunning("stopped"),
+    ]
+    main.__globals__["lead"] = (AsyncMock if is_async else Mock)(side_effect=errors)
+    monkeypatch.setattr("logging.basicConfig", Mock())
+
+    with pytest.raises(shoal.NotRunning, match="stopped"):
+        asyncio.run(main("n1", "127.0.0.1:0")) if is_async else main("n1", "127.0.0.1:0")
 
 
 def test_the_cache_forwards_to_the_owner_and_moves_only_a_dead_owners_keys(start, http):
