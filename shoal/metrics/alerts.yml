@@ -11,6 +11,16 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the cluster has no leader, so writes fail"
 
+      - alert: NoServerScraped
+        expr: >
+          (count by (job) (count_over_time(shoal_store_leads[1d]))
+            or count by (job) (count_over_time(consul_server_isLeader[1d])))
+          unless (count by (job) (shoal_store_leads) or count by (job) (consul_server_isLeader))
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: Prometheus cannot scrape any server, so the cluster may be down"
+
       - alert: NoServerMayFail
         expr: >
           count by (job) (shoal_store_has_leader == 1)

@@ -92,7 +92,7 @@ def test_targets_are_scraped_and_every_figure_of_the_dashboard_is_there(tmp_path
             for expression in (*expressions(), *EXISTING):
                 until(partial(value, expression))
             groups = ask(f"{url}/rules")["data"]["groups"]
-            assert [rule["health"] for rule in groups[0]["rules"]] == ["ok"] * 5
+            assert [rule["health"] for rule in groups[0]["rules"]] == ["ok"] * len(SERIES)
 
     async def serve() -> None:
         node = shoal.Node("n1", bind="127.0.0.1:0", directory=tmp_path / "data")
@@ -125,6 +125,10 @@ SERIES = {
     "NoLeader": {
         'shoal_store_leads{instance="1"}': "1 0x20",
         'consul_server_isLeader{instance="1"}': "1 0x20",
+    },
+    "NoServerScraped": {
+        'shoal_store_leads{instance="1"}': "1x7 stale",
+        'consul_server_isLeader{instance="1"}': "1x7 stale",
     },
     "NoServerMayFail": {
         'shoal_store_has_leader{instance="1"}': "1x20",
