@@ -58,8 +58,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         The state machine runs on the background thread, so use `inspect` for a consistent read.
 
         Raises:
-            RuntimeError: The member was not started, or was stopped through this object.
-            NotRunning: The member has stopped for another reason.
+            NotRunning: The member was not started, or has stopped.
         """
         return self._call(lambda: self._original.machine)
 
