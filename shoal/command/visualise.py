@@ -71,6 +71,13 @@ def _films(options: argparse.Namespace, parser: Parser) -> list[Film]:
     names = list(SCENARIOS) if options.what == ["all"] else options.what
     if all(name in SCENARIOS for name in names):
         return [shoot(name, seed=options.seed, nodes=options.nodes) for name in names]
+    for name in names:
+        if name not in SCENARIOS and not Path(name).is_file():
+            if name == "all":
+                parser.error("'all' cannot be combined with other arguments")
+            parser.error(f"{name!r} is neither a scenario nor a file")
+    if scenario := next((name for name in names if name in SCENARIOS), None):
+        parser.error(f"the scenario {scenario!r} cannot be combined with trace files")
     records = [record for name in names for record in _read(name, parser)]
     if not records:
         parser.error("the files contain no records")
@@ -86,8 +93,6 @@ def _films(options: argparse.Namespace, parser: Parser) -> list[Film]:
 
 def _read(name: str, parser: Parser) -> list[Record]:
     """Return the trace records in the file `name`; exit with a usage error if it is invalid."""
-    if name in SCENARIOS or not Path(name).is_file():
-        parser.error(f"{name!r} is neither a scenario nor a file")
     try:
         data = Path(name).read_bytes()
         text = data.decode(json.detect_encoding(data))  # also with a BOM, or in UTF-16

@@ -411,6 +411,9 @@ def test_records_that_an_editor_saved_again_are_read(encoding: str, tmp_path: Pa
     ("words", "why"),
     [
         (["elections"], "'elections' is neither a scenario nor a file"),
+        (["election", "empty"], "the scenario 'election' cannot be combined with trace files"),
+        (["election", "typo"], "'typo' is neither a scenario nor a file"),
+        (["all", "election"], "'all' cannot be combined with other arguments"),
         (["election", "--nodes", "2"], "'2' is not a number from 3 to 200"),
         (["election", "-o", "nowhere/x.html"], "can't write nowhere/x.html: No such file"),
         (["empty"], "the files contain no records"),
