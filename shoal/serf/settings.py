@@ -16,9 +16,8 @@ if TYPE_CHECKING:  # avoids loading the command line parser at run time
     from shoal.serf.options import Options
 
 #: The `memberlist` configuration of each profile. The `local` profile uses a retransmit multiplier
-#: of 4, like `lan` and `wan`. With the lower multiplier of Serf's own `local` profile, about one
-#: member in five misses a message until the next push/pull exchange (15 s). With a multiplier of 4,
-#: no member misses the message.
+#: of 4, like `lan` and `wan`. The lower multiplier of Serf's own `local` profile makes a member
+#: more likely to miss a message until the next push/pull exchange (15 s).
 PROFILES: dict[str, Callable[..., memberlist.Config]] = {
     "lan": memberlist.Config.lan,
     "local": partial(memberlist.Config.local, retransmit_mult=4),
