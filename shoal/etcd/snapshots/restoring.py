@@ -3,19 +3,25 @@
 The command writes the snapshot's state to a staging file in the data directory. Run the command for
 every server, because only a leader that has a staging file replicates the state to the other
 servers. A server with a staging file does not serve clients until the state has been replicated.
+If the cluster accepts writes without having imported the state, such a server keeps its staging
+file and refuses to start.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable
 from contextlib import suppress
 from hashlib import sha256
+from math import inf
 from pathlib import Path
 from typing import Final
 
 from kvstore.commands import Noop
-from kvstore.dialects.etcd.messages import EtcdError
+from kvstore.dialects.etcd import Etcd
+from kvstore.dialects.etcd.keys import NO_END
+from kvstore.dialects.etcd.messages import EtcdError, RangeRequest
 from kvstore.errors import DecodeError, ImportRefused
 from shoal.errors import CannotStart
 from shoal.etcd.services.backend import Backend, encoded
@@ -24,6 +30,8 @@ from shoal.etcd.state.importing import export_state, import_state, parts
 from shoal.etcd.web.calls import Caller
 from shoal.node.revisions import MARGIN, above_lost_numbers
 from shoal.serf.files import replace
+
+LOGGER = logging.getLogger("shoal.etcd")
 
 #: The name of the staging file: the file in the data directory that holds the state to restore.
 NAME: Final = "restore"
@@ -34,6 +42,14 @@ _TRAILER: Final = b"\nsha256:"
 
 #: Seconds between two checks of whether the leader has restored the state.
 PAUSE: Final = 0.05
+
+#: Seconds after which a waiting server logs a warning if no import is in progress.
+WARNING_DELAY: Final = 10.0
+
+_NOT_IMPORTING: Final = (
+    "%s: the leader is not importing the snapshot in %s. Check that `shoal etcd restore` was run "
+    "for every server: a leader without a restored data directory serves an empty store"
+)
 
 
 def refuse_foreign(directory: Path) -> None:
@@ -108,6 +124,10 @@ async def restore(backend: Backend, directory: Path, report: Callable[[str], Non
 
     The leader imports the state, and other servers wait for the import to finish. The staging file
     is deleted afterwards.
+
+    Raises:
+        CannotStart: The staging file is damaged, or the cluster has accepted writes without
+            importing the state. The staging file is kept.
     """
     file = directory / NAME
     if not file.exists():
@@ -116,11 +136,22 @@ async def restore(backend: Backend, directory: Path, report: Callable[[str], Non
     await backend.catch_up()
     if _is_new(backend):
         report("restoring a snapshot")
+    clock = asyncio.get_running_loop().time
+    warn_at = clock() + WARNING_DELAY
     while _is_new(backend):
         if backend.node.leads:
             await _import(backend, exported)
-        else:
-            await asyncio.sleep(PAUSE)
+            continue
+        if clock() >= warn_at and not backend.copy.state.incoming:
+            LOGGER.warning(_NOT_IMPORTING, backend.settings.name, file)
+            warn_at = inf
+        await asyncio.sleep(PAUSE)
+    if not _has_imported(backend.etcd, exported):
+        raise CannotStart(
+            f"the cluster has accepted writes without importing the snapshot in {file}. To restore "
+            "the snapshot, stop all servers and run `shoal etcd restore` for every server, into "
+            "empty directories. To keep the cluster's current data instead, delete that file"
+        )
     file.unlink()
 
 
@@ -131,6 +162,22 @@ def _is_new(backend: Backend) -> bool:
     also have revision 1. A restored state always has an applied index of at least `MARGIN`.
     """
     return backend.etcd.revision == 1 and backend.etcd.store.applied_index < MARGIN
+
+
+def _has_imported(etcd: Etcd, exported: bytes) -> bool:
+    """Return whether a cluster that is no longer new began with an import, not with a write.
+
+    The import of a staging file from Shoal 0.1 leaves the applied index below `MARGIN`. Such an
+    import is recognised by comparing the keys at the revision of the serialised state `exported`.
+    """
+    if etcd.store.applied_index >= MARGIN:
+        return True
+    staged = Etcd(import_state(exported)[1])
+    everything = RangeRequest(NO_END, NO_END, revision=staged.revision)
+    try:
+        return staged.revision > 1 and etcd.range(everything).kvs == staged.range(everything).kvs
+    except EtcdError:  # the revision is compacted, or in the future
+        return False
 
 
 async def _import(backend: Backend, exported: bytes) -> None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import gzip
 import shutil
 import subprocess
 from hashlib import sha256
 from io import BytesIO
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from hypothesis import given
@@ -22,6 +24,7 @@ from kvstore.dialects.etcd.messages import (
     TxnRequest,
 )
 from shoal.errors import CannotStart
+from shoal.etcd.snapshots import restoring
 from shoal.etcd.snapshots.bolt_reader import BoltReader
 from shoal.etcd.snapshots.bolt_writer import BoltWriter
 from shoal.etcd.snapshots.loading import NotASnapshot, read_database
@@ -31,6 +34,7 @@ from shoal.etcd.state.replica import EtcdReplica
 from shoal.etcd.state.requests import encode_request
 from shoal.etcd.state.state import State
 from tests.interop.conftest import required
+from tests.shoal.etcd.client import Client
 from tests.shoal.etcd.processes import Cluster
 
 pytestmark = pytest.mark.real_time
@@ -182,3 +186,76 @@ def test_the_server_refuses_to_start_on_an_upstream_etcd_directory(tmp_path: Pat
         pass
 
     assert [path.name for path in tmp_path.iterdir()] == ["member"]
+
+
+def staged(directory: Path, *, is_former: bool = False) -> Path:
+    """Write a staging file for `SNAPSHOT`, in the current format or in the format of Shoal 0.1."""
+    data = gzip.decompress(SNAPSHOT.read_bytes())
+    (directory / "snapshot").write_bytes(data)
+    restoring.prepare(directory / "snapshot", directory / "staged")
+    file = directory / "staged" / restoring.NAME
+    if is_former:
+        file.write_bytes(export_state(read_database(data)))
+    return file
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_former", [False, True])
+@pytest.mark.parametrize("writes", [1, 40])
+def test_a_snapshot_that_the_cluster_did_not_import_is_kept_and_reported(
+    tmp_path: Path, writes: int, is_former: bool
+) -> None:
+    data = tmp_path / "data"
+    with shoal.etcd.server(data_dir=data) as server:
+        client = Client(server)
+        for _ in range(writes):
+            client("KV/Put", key=b"a")
+        client.channel.close()
+    shutil.copy(staged(tmp_path, is_former=is_former), data)
+
+    with pytest.raises(CannotStart, match="without importing"), shoal.etcd.server(data_dir=data):
+        pass
+
+    assert (data / restoring.NAME).exists()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_former", [False, True])
+def test_a_snapshot_that_the_cluster_imported_earlier_is_deleted(
+    tmp_path: Path, is_former: bool
+) -> None:
+    data = staged(tmp_path, is_former=is_former).parent
+    with shoal.etcd.server(data_dir=data) as server:
+        client = Client(server)
+        client("KV/Put", key=b"k0")
+        client.channel.close()
+    (tmp_path / "late").mkdir()
+    shutil.copy(staged(tmp_path / "late"), data)
+
+    with shoal.etcd.server(data_dir=data):
+        assert not (data / restoring.NAME).exists()
+
+
+def test_a_follower_warns_while_the_leader_imports_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(restoring, "WARNING_DELAY", 0)
+    monkeypatch.setattr(restoring, "PAUSE", 0)
+    file, state = staged(tmp_path), State()
+    backend = Mock(etcd=state.etcd, catch_up=AsyncMock())
+    backend.copy.state, backend.node.leads = state, False
+
+    async def main() -> None:
+        waiting = asyncio.create_task(restoring.restore(backend, file.parent, Mock()))
+        async with asyncio.timeout(20):
+            while not caplog.messages:  # noqa: ASYNC110
+                await asyncio.sleep(0)
+        state.etcd.put(PutRequest(b"a"))
+        with pytest.raises(CannotStart, match="without importing"):
+            await waiting
+
+    asyncio.run(main())
+
+    (warning,) = caplog.messages
+    assert "the leader is not importing the snapshot" in warning
+    assert file.exists()
