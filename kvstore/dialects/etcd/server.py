@@ -310,11 +310,9 @@ class Etcd:
     def watched(self) -> tuple[WatchStream, ...]:
         """Return the watch streams that have received new events or progress since the last call.
 
-        A server with many streams needs to poll only the returned streams after each change. Call
-        this method before polling any stream: `WatchStream.poll` also dispatches the new changes to
-        all streams, and this method then returns no streams until the store or the time changes.
+        A server with many streams needs to poll only the returned streams after each change.
         """
-        return self._hub.distribute()
+        return self._hub.pending_streams()
 
     @property
     def watch_count(self) -> int:

@@ -72,6 +72,8 @@ class WatchHub:
         self._streams: WeakValueDictionary[int, WatchStream] = WeakValueDictionary()
         # The history's sequence number and the time at the last dispatch of changes.
         self._seen: tuple[int, float] | None = None
+        # Whether `pending_streams` has returned the streams of the last dispatch.
+        self._is_reported = False
         self._time: float | None = None
 
     def __len__(self) -> int:
@@ -119,7 +121,7 @@ class WatchHub:
         present = self.store.state.tree.history.sequence, self.now
         if present == self._seen:
             return ()
-        self._seen = present
+        self._seen, self._is_reported = present, False
         self.watches.handle_timeout(self.now)
         found: dict[WatchStream, None] = {}
         for number in self.watches.ready():
@@ -130,6 +132,14 @@ class WatchHub:
             stream.ready[number] = None
             found[stream] = None
         return tuple(found)
+
+    def pending_streams(self) -> tuple[WatchStream, ...]:
+        """Like `distribute`, but include the streams that a `WatchStream.poll` marked as ready."""
+        if not self._is_reported:
+            self._seen = None
+        streams = self.distribute()
+        self._is_reported = True
+        return streams
 
     def replace(self, store: Store) -> None:
         """Replace the watched store with `store`, and resume every watch on the new store.

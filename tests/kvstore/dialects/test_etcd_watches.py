@@ -393,6 +393,20 @@ def test_only_the_streams_that_watch_a_changed_key_have_something_to_report() ->
     assert etcd.watched() == ()
 
 
+def test_polling_one_stream_does_not_hide_the_pending_events_of_another_stream() -> None:
+    etcd = Etcd()
+    first, second = etcd.watch(), etcd.watch()
+    for stream in (first, second):
+        stream.create(WatchCreateRequest(b"a"))
+    etcd.watched()
+    etcd.put(PutRequest(b"a"))
+
+    polled(first)
+
+    assert etcd.watched() == (second,)
+    assert etcd.watched() == ()
+
+
 def test_watches_continue_with_another_copy_of_the_store_and_miss_nothing() -> None:
     etcd = Etcd()
     stream = etcd.watch()
