@@ -340,6 +340,7 @@ class Watches:
             _, order, id_ = heappop(self._timers)
             if self._armed.get(id_) != order:
                 continue
+            self._distribute()  # a change that precedes the deadline is not a timeout
             watcher = self._all[id_]
             if isinstance(watcher, Wait):
                 del self._armed[id_]

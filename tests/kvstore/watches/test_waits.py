@@ -95,11 +95,13 @@ def test_a_timeout_returns_the_current_result() -> None:
     assert rig.hub.next_timeout() is None
 
 
-def test_a_change_before_the_deadline_is_not_a_timeout() -> None:
+@pytest.mark.parametrize("is_dispatched", [False, True])
+def test_a_change_before_the_deadline_is_not_a_timeout(is_dispatched: bool) -> None:
     rig = Rig()
     wait = rig.hub.wait(Get("a"), 0, 0.0, timeout=10.0)
     rig.do(Put("a"))
-    rig.hub.ready()
+    if is_dispatched:
+        rig.hub.ready()
 
     rig.hub.handle_timeout(10.0)
 
