@@ -85,6 +85,7 @@ class Connection(asyncio.Protocol):
         self._needed = 0  # the size of the incomplete packet in the buffer
         self._queue: deque[bytes] = deque()
         self._queued_size = 0
+        self._fresh_count = 0  # the requests at the front of the queue that need no further delay
         self._is_paused = False  # whether reading from the socket is paused
         self._output = bytearray()
         # The operation that the queued requests are waiting for.
@@ -225,10 +226,9 @@ class Connection(asyncio.Protocol):
             is_free = self._work is None and self._has_room and not self._queue
             if is_free and len(packet) >= _HEAD.size and self._authentication.is_sufficient:
                 xid, op = _HEAD.unpack_from(packet)
-                freshness = self._sessions.freshness
-                if op in NODE_READS and (index := freshness.pending_write(packet, _HEAD.size)):
-                    self._start(freshness.wait_for(index, self._grant.timeout))
-                elif op in _LOCAL:
+                if op in _LOCAL and not (
+                    op in NODE_READS and self._sessions.freshness.pending_write(packet, _HEAD.size)
+                ):
                     self._answer_locally(client, xid, op, packet)
                     return
         self._queue.append(packet)
@@ -270,6 +270,8 @@ class Connection(asyncio.Protocol):
         packet = self._queue.popleft()
         self._queued_size -= len(packet)
         self._sessions.queued -= 1
+        if self._fresh_count:
+            self._fresh_count -= 1
         return packet
 
     def _answer_next(self, asker: Asker) -> None:
@@ -283,7 +285,8 @@ class Connection(asyncio.Protocol):
         elif op in CHANGES:
             self._write()
         elif op in _LOCAL:
-            self._answer_locally(asker, xid, op, self._next())
+            if not (op in NODE_READS and self._delay_read()):
+                self._answer_locally(asker, xid, op, self._next())
         elif op == Op.CLOSE_SESSION:
             self._next()
             self._start(self._close_session(xid))
@@ -293,6 +296,21 @@ class Connection(asyncio.Protocol):
             self._next()
             self._reply(xid, Code.UNIMPLEMENTED)
             self._reject("unsupported request", "SASL" if op == Op.SASL else f"opcode {op}")
+
+    def _delay_read(self) -> bool:
+        """Start waiting if the next queued read has a pending write; return whether it has one.
+
+        One wait covers all requests that are already queued. Otherwise, each pipelined read of a
+        frequently written znode would wait for another round of replication.
+        """
+        freshness = self._sessions.freshness
+        if self._fresh_count or not (index := freshness.pending_write(self._queue[0], _HEAD.size)):
+            return False
+        self._fresh_count = len(self._queue)
+        if self._fresh_count > 1:
+            index = freshness.last_index
+        self._start(freshness.wait_for(index, self._grant.timeout))
+        return True
 
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
         """Run `work` in a task; later requests wait until the task has finished."""

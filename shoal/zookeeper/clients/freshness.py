@@ -40,6 +40,11 @@ class Freshness:
         self._node = node
         self._overdue = 0  # the index of an entry for which a read has waited in vain
 
+    @property
+    def last_index(self) -> int:
+        """The index of the last log entry that this server has received."""
+        return self._node.raft.last_index
+
     def pending_write(self, request: bytes, offset: int) -> int:
         """Return the index of the last unapplied log entry that may change the requested znode.
 
@@ -75,7 +80,7 @@ class Freshness:
         without a leader or with a stalled disk keeps serving reads without delay.
 
         Args:
-            index: The result of `pending_write`.
+            index: The result of `pending_write`, or `last_index`.
             session_timeout: The reader's session timeout in milliseconds. The wait is at most a
                 quarter of that time, because the client's pings are queued after the read.
         """

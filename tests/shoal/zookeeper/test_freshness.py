@@ -2,13 +2,16 @@
 
 import asyncio
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from shoal.zookeeper.clients import freshness
 from shoal.zookeeper.clients.freshness import ENTRIES_MAX, SIZE_MAX, Freshness
 from shoal.zookeeper.wire.jute import pack_text
-from tests.shoal.zookeeper.raw import create, set_data
+from shoal.zookeeper.wire.requests import Op
+from tests.shoal.zookeeper.raw import create, read, set_data
+from tests.shoal.zookeeper.test_writes import serving
 
 pytestmark = pytest.mark.real_time
 
@@ -61,3 +64,29 @@ def test_after_a_timeout_no_read_waits_until_the_entry_is_applied(monkeypatch):
     assert pending(reads, "/b") == 0
     node.raft.applied_index = 1
     assert pending(reads, "/b") == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("requests", "index"),
+    [
+        ([read(Op.EXISTS, "/a")], 1),
+        ([set_data("/"), read(Op.EXISTS, "/a")], 1),
+        ([read(Op.EXISTS, "/a"), read(Op.EXISTS, "/b"), read(Op.EXISTS, "/a")], 2),
+    ],
+    ids=["single read", "read after a write", "pipelined reads"],
+)
+def test_queued_reads_share_one_wait_for_their_pending_writes(tmp_path, requests, index):
+    async def main():
+        async with serving(tmp_path, 1) as (server, (client,), _):
+            reads = server.sessions.freshness = Freshness(follower(create("/a"), create("/b")))
+            reads.wait_for = AsyncMock()
+            for count in (1, 2):
+                client.send(*requests)
+                xids = []
+                while len(xids) < len(requests):
+                    xids += [xid for xid, _, _ in await client.receive()]
+                assert xids == list(range(1, len(requests) + 1))
+                assert [call.args[0] for call in reads.wait_for.await_args_list] == [index] * count
+
+    asyncio.run(main())
