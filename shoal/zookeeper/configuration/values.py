@@ -123,6 +123,10 @@ class Values:
                     self.warnings.append(f"{key} has no effect; in zoo.cfg, write {name} instead")
                 elif key == name or name not in given:
                     self._supported[name] = value
+                elif value != given[name]:
+                    self.warnings.append(
+                        f"{key} has no effect, because zoo.cfg or a -D option also sets {name}"
+                    )
             elif setting.treatment is Treatment.REJECTED and value.lower() not in OFF:
                 raise ConfigurationError(f"{key} is not supported: {setting.note}")
             else:

@@ -186,6 +186,16 @@ def test_system_properties_in_the_environment_are_applied(tmp_path, monkeypatch)
         saved(tmp_path, ENSEMBLE.encode())
 
 
+def test_a_system_property_overrides_a_prefixed_key_with_a_warning(tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("JVMFLAGS", "-Djute.maxbuffer=0x400000")
+
+    found = saved(tmp_path, f"{ENSEMBLE}\nzookeeper.jute.maxbuffer=0x200000".encode())
+
+    assert found.packet == 4 << 20
+    assert any("zookeeper.jute.maxbuffer has no effect" in each for each in found.warnings)
+    assert saved(tmp_path, f"{ENSEMBLE}\njute.maxbuffer=0x200000".encode()).packet == 2 << 20
+
+
 def test_only_the_built_in_authentication_providers_without_sasl_are_accepted() -> None:
     package = "org.apache.zookeeper.server.auth"
     settings(authProvider_x509=f"{package}.X509AuthenticationProvider", adminPort="9990")
@@ -221,4 +231,7 @@ def test_a_relative_data_directory_starts_at_the_working_directory_unless_data_i
 def test_a_prefixed_key_may_restrict_but_not_grant_access() -> None:
     found = settings(zookeeper_maxCnxns="5", zookeeper_clientPort="1", zookeeper_skipACL="yes")
     assert (found.per_port, found.client[1], found.security.skips_acls) == (5, 2181, False)
-    assert found.warnings == ("zookeeper.skipACL has no effect; in zoo.cfg, write skipACL instead",)
+    assert found.warnings == (
+        "zookeeper.clientPort has no effect, because zoo.cfg or a -D option also sets clientPort",
+        "zookeeper.skipACL has no effect; in zoo.cfg, write skipACL instead",
+    )
