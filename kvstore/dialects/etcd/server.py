@@ -95,8 +95,7 @@ class Etcd:
 
     Args:
         store: A store created with `CONFIG`, or None to create a new store. A store with another
-            configuration switches to consecutive revisions at the first write or transaction
-            through an `Etcd`.
+            configuration switches to consecutive revisions at the first write through an `Etcd`.
         lease_ttl_min: Minimum lease TTL in seconds, 1 or more. A shorter TTL is raised to this
             value.
         progress_interval: Milliseconds after which an idle watch that was created with
@@ -209,10 +208,11 @@ class Etcd:
                 fails. No operation took effect.
         """
         requests.check(request, self.max_txn_ops, self.max_request_bytes)
-        self._count_revisions()
+        reads = requests.only_reads(request)
+        if not reads:
+            self._count_revisions()
         before = self.revision
         command = command_of(request, self.compacted_revision)
-        reads = requests.only_reads(request)
         done = self.store.query(command) if reads else self._apply(command, now)
         result = _expect(TxnOk, done)
         return txn_response(request, result, before, self.revision)

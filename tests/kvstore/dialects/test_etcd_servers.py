@@ -70,6 +70,17 @@ def test_a_store_that_was_made_otherwise_counts_from_the_first_write_on() -> Non
     assert etcd.range(RangeRequest(b"a", revision=5)).kvs[0].value == b"2"
 
 
+def test_a_read_only_transaction_does_not_reconfigure_the_store() -> None:
+    store = Store()
+    store.apply(Put("a", b"1"))
+    before = store.applied_index, store.config
+
+    response = Etcd(store).txn(TxnRequest(success=(RangeRequest(b"a"),)))
+
+    assert (response.succeeded, response.revision) == (True, 1)
+    assert (store.applied_index, store.config) == before
+
+
 def test_another_servers_compaction_is_noticed() -> None:
     one = Etcd()
     for _ in range(4):
