@@ -28,14 +28,18 @@ _FAILED: Final = b"\xff\xff\xff\xff"
 
 
 def audit(
-    session: int, identities: Identities, request: tuple[int, bytes], code: int, response: bytes
+    session: int,
+    identities: Identities,
+    request: tuple[int, bytes],
+    code: int | None,
+    response: bytes,
 ) -> None:
     """Write one audit log line for each change in a client's write request.
 
     The `check` operations of a multi, and malformed requests, are not logged.
 
-    `request` is the opcode and the body of the request. `code` is the ZooKeeper error code, or 0
-    for success.
+    `request` is the opcode and the body of the request. `code` is the ZooKeeper error code, 0
+    for success, or None if the outcome is unknown and the request may have been applied.
     """
     op, reader = request[0], Reader(request[1])
     try:
@@ -46,6 +50,7 @@ def audit(
     except (JuteError, ZookeeperError):
         return  # a malformed request changes nothing
     has_failed = code or (op == Op.MULTI and response.startswith(_FAILED))
+    result = "unknown" if code is None else "failure" if has_failed else "success"
     users = ",".join(
         name.partition(":")[0] if scheme == "digest" else name
         for scheme, name in identities
@@ -56,5 +61,5 @@ def audit(
             LOGGER.info(
                 "session=%#x\tuser=%s\tip=%s\toperation=%s\tznode=%s\tresult=%s",
                 *(session, printable(users), dict(identities)["ip"], _OPERATIONS[part]),
-                *(printable(path), "failure" if has_failed else "success"),
+                *(printable(path), result),
             )

@@ -368,9 +368,8 @@ class Connection(asyncio.Protocol):
 
     def _written(self, write: Write, outcome: Outcome) -> None:
         """Send the responses for a batch of write requests, or disconnect if the batch failed."""
-        if self._settings.security.audits and not isinstance(outcome, BaseException):
-            for request, (code, _, response) in zip(write.packets, outcome, strict=True):
-                audit(self._grant.session, self.identities, request, code, response)
+        if self._settings.security.audits:
+            self._audit(write, outcome)
         if write is not self._work:  # the connection was lost
             return
         self._work = None
@@ -383,6 +382,14 @@ class Connection(asyncio.Protocol):
             self.close()
         self._flush()
         self._process_soon()
+
+    def _audit(self, write: Write, outcome: Outcome) -> None:
+        if isinstance(outcome, BaseException):
+            for request in write.packets:
+                audit(self._grant.session, self.identities, request, None, b"")
+        else:
+            for request, (code, _, response) in zip(write.packets, outcome, strict=True):
+                audit(self._grant.session, self.identities, request, code, response)
 
     def _answer_locally(self, asker: Asker, xid: int, op: int, packet: bytes) -> None:
         """Respond to a read, a ping or an authentication request."""

@@ -19,6 +19,7 @@ from typing import NamedTuple, TypeAlias
 import msgpack
 from attrs import define
 
+from shoal.coordination.errors import OutcomeUnknown
 from shoal.errors import Refused, ShoalError
 from shoal.node.client.local import Pending
 from shoal.node.client.pending import plain
@@ -63,7 +64,7 @@ class Write:
         packets: The opcode and the body of each request.
         size: The total size of the requests and the identities, in bytes.
         on_done: Called when the local replica has applied the requests, or when the write has
-            failed. A failed write may have been applied.
+            failed or was cancelled after being proposed. Such a write may have been applied.
         proposal: The pending Raft proposal, if this write has a log entry to itself; otherwise
             None.
     """
@@ -172,6 +173,7 @@ class Writes:
         self._proposals.discard(proposal)
         writes[0].proposal = None  # avoids a reference cycle
         if proposal.cancelled():
+            _fail(writes, OutcomeUnknown("the write was cancelled"))
             return
         if (error := proposal.exception()) is not None:
             _fail(writes, error)

@@ -120,9 +120,10 @@ _SUPPORTED: Final = {
         "the `ensemble` authentication scheme."
     ),
     "audit.enable": (
-        "With `true`, the server logs each completed write request with its client and its "
-        "result. A write that times out, or whose client disconnects first, may be applied "
-        "without being logged."
+        "With `true`, the server logs each write request with its client and its result: "
+        "`success`, `failure` or `unknown`. A write with the result `unknown` may have been "
+        "applied; for example, the write timed out or its client disconnected first. Writes that "
+        "are in flight when the server stops may be missing from the log."
     ),
     "ssl.keyStore.location ssl.keyStore.password ssl.keyStore.passwordPath": (
         "The key store that contains the certificate and private key for `secureClientPort`, in "

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import random
 import struct
 from contextlib import asynccontextmanager
@@ -76,10 +77,10 @@ async def until(condition):
 
 
 @asynccontextmanager
-async def serving(directory, count):
+async def serving(directory, count, settings=None):
     """Yield a server, `count` clients, and a list of the kinds of the proposed write entries."""
     keys = {"dataDir": str(directory), "clientPort": "0", "clientPortAddress": "127.0.0.1"}
-    async with Server(make_settings(keys), profile="local") as server:
+    async with Server(make_settings(keys | (settings or {})), profile="local") as server:
         await server.ready()
         clients = [Client(server) for _ in range(count)]
         for client in clients:
@@ -183,6 +184,30 @@ def test_a_failed_entry_closes_all_of_its_connections_without_a_response(tmp_pat
             assert [client.sent for client in clients] == [[], []]
 
     asyncio.run(main())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cause", ["timeout", "disconnect"])
+def test_a_write_with_an_unknown_outcome_is_in_the_audit_log(tmp_path, caplog, cause):
+    caplog.set_level(logging.INFO, "shoal.zookeeper.audit")
+
+    async def main():
+        async with serving(tmp_path, 1, {"audit.enable": "true"}) as (server, (client,), _):
+            proposal = asyncio.Future()
+            server.node.begin_change = begin_change = Mock(return_value=proposal)
+            client.send(create("/a"))
+            await until(lambda: begin_change.called)
+            if cause == "timeout":
+                proposal.set_exception(TimeoutError())
+            else:
+                client.connection.connection_lost(None)
+            await asyncio.sleep(0)
+            assert client.sent == []
+
+    asyncio.run(main())
+
+    (line,) = [each.message for each in caplog.records if each.name == "shoal.zookeeper.audit"]
+    assert line.endswith("operation=create\tznode=/a\tresult=unknown")
 
 
 def test_a_write_completes_only_when_the_local_replica_has_applied_it():
