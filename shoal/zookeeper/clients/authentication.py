@@ -34,7 +34,7 @@ class Authentication:
 
     Attributes:
         identities: The client's `(scheme, ID)` pairs; the list is updated in place.
-        size: The approximate number of characters in the schemes and IDs of `identities`.
+        size: The number of characters in the schemes and IDs of `identities`.
         is_sufficient: Whether the client has authenticated with a scheme in `enforce.auth.schemes`,
             or the server requires no authentication.
     """
@@ -42,7 +42,7 @@ class Authentication:
     def __init__(self, security: Security, host: str, tls: ssl.SSLObject | None) -> None:
         self._security = security
         self.identities: list[tuple[str, str]] = [SUPER] if security.skips_acls else []
-        self.size = 0
+        self.size = sum(len(scheme) + len(name) for scheme, name in self.identities)
         self.is_sufficient = not security.required_schemes
         self._add("ip", host)
         if tls is not None and (der := tls.getpeercert(binary_form=True)):
@@ -71,7 +71,7 @@ class Authentication:
         for identity in [(scheme, name), SUPER] if is_super else [(scheme, name)]:
             if identity not in self.identities:
                 self.identities.append(identity)
-                self.size += len(scheme) + len(name)
+                self.size += sum(map(len, identity))
         self.is_sufficient = self.is_sufficient or scheme in self._security.required_schemes
 
 
