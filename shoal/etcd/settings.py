@@ -302,12 +302,13 @@ def _check_together(settings: Settings) -> None:
             f"--election-timeout[{election}ms] should be at least as 5 times as "
             f"--heartbeat-interval[{heartbeat}ms]"
         )
-    urls = *settings.listen_client_urls, *settings.listen_client_http_urls
-    encrypted = any(url.is_encrypted for url in urls)
-    if encrypted and not (settings.cert_file and settings.key_file):
-        raise ConfigurationError(
-            "an https URL in --listen-client-urls needs --cert-file and --key-file"
-        )
+    for flag, urls in (
+        ("listen-client-urls", settings.listen_client_urls),
+        ("listen-client-http-urls", settings.listen_client_http_urls),
+        ("listen-metrics-urls", settings.listen_metrics_urls),
+    ):
+        if any(url.is_encrypted for url in urls) and not (settings.cert_file and settings.key_file):
+            raise ConfigurationError(f"an https URL in --{flag} needs --cert-file and --key-file")
     if settings.client_cert_auth and not settings.trusted_ca_file:
         raise ConfigurationError("--client-cert-auth needs --trusted-ca-file")
 

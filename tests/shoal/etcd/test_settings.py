@@ -157,6 +157,8 @@ def test_the_flags_of_etcd_3_6_are_understood() -> None:
         ("--listen-client-urls=10.0.0.1:2379 --advertise-client-urls=http://a:1", "URL with a"),
         ("--listen-client-urls=http://10.0.0.1:2379", "--advertise-client-urls is required"),
         ("--listen-client-urls=https://a:1 --advertise-client-urls=https://a:1", "--cert-file"),
+        ("--listen-client-http-urls=https://a:1", "in --listen-client-http-urls needs --cert-file"),
+        ("--listen-metrics-urls=https://a:1", "in --listen-metrics-urls needs --cert-file"),
         ("--listen-peer-urls=https://10.0.0.1:2380", "--peer-cert-file"),
         ("--initial-cluster=a=http://h1:1", "'default'"),
         ("--initial-cluster-state=old", "new or existing"),
