@@ -19,8 +19,7 @@ def tls_context(settings: Settings) -> ssl.SSLContext:
     If `trusted_ca_file` is set, clients must present a certificate.
 
     Raises:
-        CannotStart: A TLS file or setting is invalid. The error message names the flag; an invalid
-            `--key-file` is reported as `--cert-file`.
+        CannotStart: A TLS file or setting is invalid. The error message names the flag.
     """
     files = settings.cert_file, settings.key_file, settings.trusted_ca_file
     return ReloadingContext(partial(_build, settings), (*files, settings.client_crl_file))
@@ -69,5 +68,17 @@ def _build(settings: Settings) -> ssl.SSLContext:
             context.load_verify_locations(file)
             context.verify_flags |= ssl.VerifyFlags.VERIFY_CRL_CHECK_LEAF
     except OSError as error:  # includes `SSLError`
-        raise CannotStart(f"can't use --{flag} {file}: {error.strerror or error}") from error
+        setting = f"--{flag} {file}"
+        if flag == "cert-file" and _has_certificate(file):  # OpenSSL does not name the invalid file
+            setting = f"--key-file {settings.key_file} with {setting}"
+        raise CannotStart(f"can't use {setting}: {error.strerror or error}") from error
     return context
+
+
+def _has_certificate(file: str) -> bool:
+    """Return whether `file` is readable and contains a certificate in PEM format."""
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_verify_locations(file)
+    except OSError:
+        return False
+    return True

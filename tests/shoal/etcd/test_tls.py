@@ -142,7 +142,19 @@ def test_an_invalid_certificate_file_is_named_in_the_error(tmp_path: Path) -> No
     flags = {"listen_client_urls": urls, "advertise_client_urls": urls}
 
     server = shoal.etcd.server(cert_file=wrong, key_file=wrong, **flags)
-    with pytest.raises(CannotStart, match=r"--cert-file .*wrong.crt"), server:
+    with pytest.raises(CannotStart, match=r"use --cert-file .*wrong.crt"), server:
+        pass
+
+
+@pytest.mark.parametrize("name", ["missing.key", "invalid.key", "other.key"])
+def test_an_invalid_key_file_is_named_in_the_error(tmp_path: Path, name: str) -> None:
+    authority, urls = Authority(tmp_path), "https://127.0.0.1:0"
+    authority.write("invalid.key", b"none")
+    authority.issue("other")
+    files = {**authority.issue("server"), "key_file": tmp_path / name}
+
+    server = shoal.etcd.server(listen_client_urls=urls, advertise_client_urls=urls, **files)
+    with pytest.raises(CannotStart, match=rf"use --key-file \S*{name}"), server:
         pass
 
 
