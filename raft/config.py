@@ -82,8 +82,9 @@ class Config:
             voter has kept up with the leader's log for three election timeouts. That wait doubles
             after each attempt, up to 96 election timeouts.
         reuse_ids: Whether the ID of a removed server may be added again. Reusing an ID is safe only
-            if the server rejoins with all of its persisted state. Use the same value on all
-            servers.
+            if the server rejoins with all of its persisted state. A removed witness must rejoin
+            only as a witness, because its log lacks the commands; this rule is not enforced. Use
+            the same value on all servers.
         disk_timeout: A leader steps down if its disk finishes no write for this long, provided that
             some committed entries are not yet durable on the leader. A value of 0 means four times
             `election_timeout`. While the leader writes a snapshot, the timeout is one second longer
