@@ -136,6 +136,7 @@ class Cluster(Network):
         self._on_output = on_output
         self._on_input = on_input
         self._configs: dict[str, Config] = {}
+        self._reloaded: dict[str, Config] = {}
         self._clocks: dict[str, Clock] = {}
         self._lives = 0
         self._wire = wire
@@ -156,9 +157,12 @@ class Cluster(Network):
         return self.view(self.machines[name].machine)
 
     def config_of(self, name: str) -> Config:
-        """Return the `Config` that a server last started with, ignoring any later `reload`."""
+        """Return the `Config` that a server last started with, or has reloaded since.
+
+        A crash discards the reloaded settings.
+        """
         self.expect(name)
-        return self._configs[name]
+        return self._reloaded.get(name, self._configs[name])
 
     def has_input(self, name: str, method: str) -> bool:
         """Return whether a server's state machine has the input method named `method`."""
@@ -307,6 +311,7 @@ class Cluster(Network):
         self.expect(name, running=True)
         host = self.remove(name)
         host.is_over = True
+        self._reloaded.pop(name, None)
         self.disturb(name)
         self.disks[name].crash(self.rng)
 
@@ -482,7 +487,11 @@ class Cluster(Network):
             self._on_input(name, method, args)
         if method == "command" and args[0] == "read" and self.invariants is not None:
             return self._give_read(name, args, options)
-        return super().give(name, method, args, **options)
+        result = super().give(name, method, args, **options)
+        is_reload = method == "command" and args[0] == "reload"
+        if is_reload and name in self.machines and name not in self._held:
+            self._reloaded[name] = self.machine(name).config
+        return result
 
     def _give_read(self, name: str, args: tuple[Any, ...], options: dict[str, Any]) -> Any:
         """Begin a read, and record the lowest read index that would be linearizable.

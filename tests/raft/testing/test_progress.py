@@ -89,3 +89,15 @@ def test_a_group_that_does_not_stay_asleep_is_found() -> None:
 
     with pytest.raises(InvariantBroken, match="liveness: the quiescent group sent messages"):
         check_rest(made, 5.0)
+
+
+def test_the_checks_use_the_reloaded_settings_until_the_server_stops() -> None:
+    servers = cluster(config=Config())
+    reloaded = Config(heartbeat_interval=0.005)
+
+    servers.call("n1", "reload", reloaded)
+
+    assert (servers.config_of("n1"), servers.config_of("n2")) == (reloaded, Config())
+    check_rest(servers, 1.0)
+    servers.crash("n1")
+    assert servers.config_of("n1") == Config()
