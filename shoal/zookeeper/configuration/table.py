@@ -88,13 +88,16 @@ _SUPPORTED: Final = {
         "The maximum size of a request, in bytes. A value above 56 MiB is reduced to 56 MiB."
     ),
     "clientTcpKeepAlive": "With `true`, client connections use TCP keepalive.",
-    "snapCount": "The minimum number of log entries between two snapshots.",
+    "snapCount": (
+        "The usual minimum number of log entries between two snapshots. The server can take a "
+        "snapshot earlier, for example after the log has grown by more than 64 MiB."
+    ),
     "extendedTypesEnabled": (
         "With `true`, clients can create TTL nodes. Unlike in ZooKeeper, the default is `true`."
     ),
     "znode.container.checkIntervalMs znode.container.maxPerMinute": (
         "The server deletes empty container nodes and expired TTL nodes every `checkIntervalMs` "
-        "milliseconds, and deletes at most `maxPerMinute` nodes per minute."
+        "milliseconds, and limits the deletions to about `maxPerMinute` nodes per minute."
     ),
     "enforceQuota": "With `true`, the server rejects writes that exceed a hard quota.",
     "4lw.commands.whitelist": "The allowed four-letter commands; `srvr` is always allowed.",
@@ -137,7 +140,8 @@ _SUPPORTED: Final = {
         "A client certificate is required (`need`), optional (`want`) or not requested (`none`)."
     ),
     "ssl.protocol ssl.enabledProtocols ssl.ciphersuites": (
-        "The TLS versions and cipher suites that clients may negotiate."
+        "The TLS versions and cipher suites that clients may negotiate. If `ssl.ciphersuites` is "
+        "set and omits a TLS 1.3 suite, TLS 1.3 is disabled."
     ),
     "client.certReload": (
         "With `true`, new client connections use a replaced key store or trust store without a "
