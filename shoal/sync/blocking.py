@@ -29,13 +29,6 @@ _Original = TypeVar("_Original")
 _deadline: ContextVar[float | None] = ContextVar("deadline", default=None)
 
 
-class _NotStarted(NotRunning, RuntimeError):
-    """A blocking wrapper was used before `start` or after `stop`.
-
-    The error is also a `RuntimeError`, because existing programs catch that type.
-    """
-
-
 @contextmanager
 def timeout(seconds: float | None) -> Iterator[None]:
     """Make blocking calls in the `with` block raise `TimeoutError` once `seconds` have passed.
@@ -200,7 +193,7 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         if (engine := self._engine) is None:
             name = type(self).__name__
             text = f"this {name} is not running: use it in `with`, or between `start` and `stop`"
-            raise _NotStarted(text)
+            raise RuntimeError(text)
         return engine
 
 

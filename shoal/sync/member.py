@@ -58,7 +58,8 @@ class MemberMethods(BlockingWrapper[_Original]):
         The state machine runs on the background thread, so use `inspect` for a consistent read.
 
         Raises:
-            NotRunning: The member was not started, or has stopped.
+            RuntimeError: The member was not started, or was stopped through this object.
+            NotRunning: The member has stopped for another reason.
         """
         return self._call(lambda: self._original.machine)
 

@@ -109,7 +109,8 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         """The node's `NodeMachine`, for reading gossip and Raft state directly; see `inspect`.
 
         Raises:
-            NotRunning: The node was not started, or has stopped.
+            RuntimeError: The node was not started, or was stopped through this object.
+            NotRunning: The node has stopped for another reason.
         """
         return self._call(lambda: self._original.machine)
 

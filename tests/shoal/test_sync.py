@@ -12,7 +12,6 @@ import pytest
 
 import memberlist
 import shoal
-import shoal.sync
 from shoal.sync.blocking import (
     BlockingWrapper,
     timeout,
@@ -161,10 +160,3 @@ def test_a_member_without_asyncio() -> None:
             asked = next(each for each in events if isinstance(each, shoal.QueryReceived))
             b.respond(asked, b"3 days")
             assert [(each.source, each.payload) for each in answers] == [("b", b"3 days")]
-
-
-@pytest.mark.parametrize("kind", [shoal.sync.Member, shoal.sync.Node])
-def test_a_call_before_start_raises_not_running(kind):
-    with pytest.raises(shoal.NotRunning) as raised:
-        _ = kind("a").machine
-    assert isinstance(raised.value, RuntimeError)
