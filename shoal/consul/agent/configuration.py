@@ -197,7 +197,7 @@ def _checked(values: dict[str, Any]) -> Settings:
         _check_key(encrypt)
     if values.get("verify_server_hostname"):  # a hostname check needs a verified certificate
         values["verify_outgoing"] = True
-    settings = _with_limits(_with_addresses(Settings(**values)))
+    settings = _with_required_ports(_with_limits(_with_addresses(Settings(**values))))
     try:
         read_dns_config(settings.domain, settings.dns_config)
     except ValueError as error:
@@ -245,11 +245,6 @@ def _problems(settings: Settings) -> Iterator[str]:
             and not -1 <= (port := getattr(settings, key.name)) < 65_536
         ):
             yield f"{key.key}: invalid port: {port}"
-    advice = "use 0 to select a free port"
-    if settings.serf_lan_port == -1:
-        yield f"ports.serf_lan cannot be -1: LAN gossip cannot be disabled; {advice}"
-    if settings.server and settings.server_port == -1:
-        yield f"ports.server cannot be -1: a server needs this port; {advice}"
     if not 1 <= settings.raft_multiplier <= 10:
         value = f"performance.raft_multiplier cannot be {settings.raft_multiplier}"
         yield f"{value}. Must be between 1 and 10"
@@ -279,6 +274,13 @@ def _with_limits(settings: Settings) -> Settings:
         txn_max_req_len=min(request, REQUEST_BYTES_MAX),
         without_effect=(*settings.without_effect, *lowered),
     )
+
+
+def _with_required_ports(settings: Settings) -> Settings:
+    """Add each port that is set to -1 but cannot be disabled to `Settings.without_effect`."""
+    ports = {"serf_lan": settings.serf_lan_port, "server": settings.server and settings.server_port}
+    kept = (f"ports.{name} = -1 (a free port is used)" for name in ports if ports[name] == -1)
+    return evolve(settings, without_effect=(*settings.without_effect, *kept))
 
 
 def _with_addresses(settings: Settings) -> Settings:

@@ -162,8 +162,6 @@ def test_options_win_over_files_and_later_files_over_earlier_ones(tmp_path: Path
         ('{"no_such": 1}', "invalid config key no_such"),
         ('{"limits": {"kv_max_value_size": -1}}', "limits.kv_max_value_size: the size must not"),
         ('{"ports": {"http": 70000}}', "ports.http: invalid port: 70000"),
-        ('{"ports": {"serf_lan": -1}}', "ports.serf_lan cannot be -1"),
-        ('{"ports": {"server": -1}, "server": true}', "ports.server cannot be -1"),
         ('{"performance": {"raft_multiplier": 11}}', "cannot be 11. Must be between 1 and 10"),
         ('{"advertise_addr": "[::]"}', "Advertise address cannot be 0.0.0.0, :: or [::]"),
         ('{"node_meta": {"a.b": "c"}}', "Couldn't load metadata pair ('a.b', 'c'): Key contains"),
@@ -360,5 +358,15 @@ def test_dev_mode_is_a_server_that_keeps_nothing() -> None:
     assert settings.data_dir is None
 
 
-def test_a_client_agent_may_disable_the_server_port(tmp_path: Path) -> None:
-    assert read(tmp_path, ("a.json", '{"ports": {"server": -1}}')).server_port == -1
+@pytest.mark.parametrize(
+    ("content", "reported"),
+    [
+        ('{"ports": {"server": -1}}', ()),
+        ('{"ports": {"server": -1}, "server": true}', ("ports.server",)),
+        ('{"ports": {"serf_lan": -1}}', ("ports.serf_lan",)),
+    ],
+)
+def test_a_port_that_cannot_be_disabled_is_reported(tmp_path, content, reported) -> None:
+    ignored = read(tmp_path, ("a.json", content)).without_effect
+
+    assert tuple(each.split()[0] for each in ignored) == reported
