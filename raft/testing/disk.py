@@ -7,10 +7,21 @@ messages that a server sends with the durable state on its disk.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import deque
+from collections.abc import Iterable
 from random import Random
 
-from raft.entries import NO_ENTRIES, Entries, Entry
+from raft.entries import (
+    NO_ENTRIES,
+    Entries,
+    Entry,
+    Mark,
+    TermRun,
+    index_of,
+    slice_marks,
+    slice_runs,
+)
 from raft.outputs import Persist
 from raft.stored import HardState, Snapshot, Stored
 from raft.wal.streaming import SnapshotFiles
@@ -43,7 +54,10 @@ class Disk:
         self.is_liar = False
         self.snapshots: SnapshotFiles | None = None
         self._base = 0  # Index before the first of the entries.
-        self._entries: list[Entry] = []
+        # The durable entries, in the representation of `Entries`.
+        self._payloads: list[bytes] = []
+        self._runs: tuple[TermRun, ...] = ()
+        self._marks: tuple[Mark, ...] = ()
 
     @property
     def first_index(self) -> int:
@@ -53,12 +67,12 @@ class Disk:
     @property
     def last_index(self) -> int:
         """The last durable index, whether it is in the log or covered by the snapshot."""
-        return self._base + len(self._entries)
+        return self._base + len(self._payloads)
 
     def term_at(self, index: int) -> int | None:
         """Return the term of a durable entry; None if the disk lacks the entry."""
-        if self._base < index <= self._base + len(self._entries):
-            return self._entries[index - self._base - 1].term
+        if self._base < index <= self._base + len(self._payloads):
+            return self._runs[bisect_right(self._runs, index, key=index_of) - 1][1]
         if self.snapshot is not None and index == self.snapshot.index:
             return self.snapshot.term
         return None
@@ -100,30 +114,48 @@ class Disk:
         """Delete the durable log entries after `index`, as a faulty disk would."""
         assert self._base <= index
         self.is_liar = True
-        del self._entries[index - self._base :]
+        self._cut(index + 1)
 
     def stored(self) -> Stored:
         """Return the durable state, from which a server starts or restarts."""
-        entries = Entries.of(self._entries) if self._entries else NO_ENTRIES
         return Stored(
             hard_state=self.hard_state,
             snapshot=self.snapshot,
-            entries=entries,
+            entries=self._entries,
             applied=self.applied,
         )
+
+    @property
+    def _entries(self) -> Entries:
+        """The durable entries. A subclass that assigns the entries must also assign `_base`."""
+        if not self._payloads:
+            return NO_ENTRIES
+        return Entries(self.first_index, self._runs, tuple(self._payloads), self._marks)
+
+    @_entries.setter
+    def _entries(self, entries: Iterable[Entry]) -> None:
+        batch = Entries.of(entries)
+        self._payloads, self._runs, self._marks = list(batch.payloads), batch.runs, batch.marks
 
     def _keep(self, persist: Persist) -> None:
         """Make one `Persist` durable."""
         self.hard_state = persist.hard_state
         if persist.snapshot is not None:
             self._keep_snapshot(persist.snapshot, persist.truncate_from)
-        entries = persist.entries
-        if entries.payloads:
-            assert entries.first_index <= self.last_index + 1, (
-                f"the log has a gap before {entries!r}"
-            )
+        if persist.entries.payloads:
+            self._append(persist.entries)
+
+    def _append(self, entries: Entries) -> None:
+        """Store `entries`, which replace any durable entries from their first index on."""
+        following = self._base + len(self._payloads) + 1
+        if entries.first_index != following:
+            assert entries.first_index < following, f"the log has a gap before {entries!r}"
+            assert entries.first_index > self._base, f"the snapshot has replaced {entries!r}"
             self._cut(entries.first_index)
-            self._entries.extend(entries)
+        runs = entries.runs
+        self._runs += runs[1:] if self._runs and self._runs[-1][1] == runs[0][1] else runs
+        self._marks += entries.marks
+        self._payloads += entries.payloads
 
     def _keep_snapshot(self, snapshot: Snapshot, truncate_from: int) -> None:
         """Store a new snapshot, and drop all but the last `trailing` log entries that it covers."""
@@ -132,13 +164,21 @@ class Disk:
         if truncate_from:
             self._cut(truncate_from)
         if foreign or self.last_index < snapshot.index:
-            self._entries.clear()
+            self._cut(self.first_index)
             self._base = snapshot.index
             return
         gone = max(0, snapshot.index - self.trailing - self._base)
-        del self._entries[:gone]
+        del self._payloads[:gone]
         self._base += gone
+        self._trim_runs_and_marks()
 
     def _cut(self, index: int) -> None:
         """Remove the entries from `index` on."""
-        del self._entries[max(0, index - self._base - 1) :]
+        del self._payloads[max(0, index - self._base - 1) :]
+        self._trim_runs_and_marks()
+
+    def _trim_runs_and_marks(self) -> None:
+        """Remove the terms and the marks of the entries whose payloads were removed."""
+        first, last = self.first_index, self.last_index
+        self._runs = slice_runs(self._runs, first, last)
+        self._marks = slice_marks(self._marks, first, last)

@@ -52,6 +52,12 @@ def test_entries_replace_those_that_were_there() -> None:
     assert [found.term_at(index) for index in (0, 1, 2, 3)] == [None, 1, 2, None]
 
 
+def test_separate_writes_are_stored_as_one_batch() -> None:
+    found = disk(persist(1, entries(1, 1)), persist(2, entries(1, 2, 2, first=3), term=2))
+
+    assert found.stored().entries == entries(1, 1, 1, 2, 2)
+
+
 def test_an_unsynced_write_is_not_durable() -> None:
     found = disk(persist(1, entries(1)))
     found.write(persist(2, entries(1, first=2)))
