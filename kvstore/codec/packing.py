@@ -19,6 +19,8 @@ from kvstore.errors import DecodeError
 #: Maximum length of an array. No encoded class has this many fields. msgpack limits nesting to
 #: about a thousand levels, so nested arrays together reserve less than a megabyte.
 ARRAY_LENGTH_MAX: Final = 64
+#: Maximum size in bytes of a list that `unpack_short_list` first tries to decode as one element.
+_SHORT_SIZE_MAX: Final = 64
 
 pack: Final[Callable[[object], bytes]] = msgpack.Packer(use_bin_type=True).pack
 
@@ -51,6 +53,8 @@ def unpack_list(data: bytes) -> list[Any]:
     Raises:
         DecodeError: With the reason `malformed`, if an element is invalid or truncated.
     """
+    if not data:
+        return []
     # The unpacker does not report whether the data ends within an element. Therefore, append a
     # None, which is unpacked as an extra element only if the last element was complete.
     unpacker = msgpack.Unpacker(
@@ -69,6 +73,20 @@ def unpack_list(data: bytes) -> list[Any]:
     if not elements or elements.pop() is not None:
         raise DecodeError("malformed", "the last element of a list is cut off")
     return elements
+
+
+def unpack_short_list(data: bytes) -> tuple[Any, ...]:
+    """Decode a list that usually has one small element, such as the session IDs of a renewal.
+
+    The elements and the errors are the same as for `unpack_list`, whose streaming unpacker takes
+    ten times as long to create as a small element takes to decode.
+    """
+    if 0 < len(data) <= _SHORT_SIZE_MAX:
+        try:
+            return (unpack(data),)
+        except DecodeError:
+            pass  # the list has several elements or is malformed
+    return tuple(unpack_list(data))
 
 
 def unpack_head(data: bytes, count: int) -> list[Any]:
@@ -114,3 +132,8 @@ def number_or_type(value: object) -> str:
 def pack_list(elements: Iterable[object]) -> bytes:
     """Encode a list as the concatenation of its packed elements."""
     return b"".join(map(pack, elements))
+
+
+def pack_short_list(elements: tuple[object, ...]) -> bytes:
+    """Encode a list like `pack_list`, but faster if the list has one element."""
+    return pack(elements[0]) if len(elements) == 1 else pack_list(elements)

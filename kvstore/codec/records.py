@@ -6,15 +6,11 @@ local to each replica.
 
 from __future__ import annotations
 
-from types import NoneType
-from typing import Any, Final
+from typing import Any
 
 from kvstore.entry import DIRECTORY, Record
 from kvstore.errors import DecodeError
 from kvstore.state.directories import NO_DIRECTORY
-
-# The types of the fields of `LockAndTtl`.
-_LOCK_AND_TTL_SHAPES: Final = frozenset({(int, str, int, str, int), (int, str, int, str, NoneType)})
 
 
 def is_record(fields: object) -> bool:
@@ -31,8 +27,15 @@ def is_record(fields: object) -> bool:
         and type(flags) is type(created) is type(modified) is type(version) is type(sequence) is int
     ):
         return False
-    return lock_and_ttl is None or (
-        type(lock_and_ttl) is tuple and tuple(map(type, lock_and_ttl)) in _LOCK_AND_TTL_SHAPES
+    if lock_and_ttl is None:
+        return True
+    if type(lock_and_ttl) is not tuple or len(lock_and_ttl) != 5:
+        return False
+    count, holder, since, owner, ttl = lock_and_ttl
+    return (
+        type(count) is type(since) is int
+        and type(holder) is type(owner) is str
+        and (ttl is None or type(ttl) is int)
     )
 
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from kvstore.acl.access import AclMode
 from kvstore.acl.rules import Level, Policy, Role, Rule, Token
-from kvstore.codec.packing import pack_list, unpack_list
+from kvstore.codec.packing import pack_list, pack_short_list, unpack_list, unpack_short_list
 from kvstore.codec.records import read_record, write_record
 from kvstore.codec.wire import (
     BOOL,
@@ -105,22 +105,25 @@ def pair_list(name: str, types: tuple[type, type], default: object = ()) -> Fiel
     """
     first, second = types
 
-    def fits(pair: object) -> bool:
-        return (
-            type(pair) is tuple
-            and len(pair) == 2
-            and type(pair[0]) is first
-            and (type(pair[1]) is second or (pair[1] is None and second is int))
-        )
+    def fit(pairs: tuple[object, ...]) -> bool:
+        for pair in pairs:
+            if not (
+                type(pair) is tuple
+                and len(pair) == 2
+                and type(pair[0]) is first
+                and (type(pair[1]) is second or (pair[1] is None and second is int))
+            ):
+                return False
+        return True
 
     def write(pairs: tuple[object, ...], _: int) -> bytes:
-        if not all(map(fits, pairs)):
+        if not fit(pairs):
             raise TypeError(f"{name} must hold pairs of {first.__name__} and {second.__name__}")
-        return pack_list(pairs)
+        return pack_short_list(pairs)
 
     def read(data: bytes, _: int) -> tuple[Any, ...]:
-        pairs = tuple(unpack_list(data))
-        if not all(map(fits, pairs)):
+        pairs = unpack_short_list(data)
+        if not fit(pairs):
             raise DecodeError("bad-field", f"{name} holds something else than pairs")
         return pairs
 

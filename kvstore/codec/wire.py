@@ -18,7 +18,7 @@ from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 import attrs
 
-from kvstore.codec.packing import pack_list, unpack_list
+from kvstore.codec.packing import pack_list, pack_short_list, unpack_list, unpack_short_list
 from kvstore.errors import DecodeError
 
 Value = TypeVar("Value")
@@ -272,13 +272,14 @@ def _write_texts(texts: tuple[object, ...], _: int) -> bytes:
     for text in texts:
         if type(text) is not str:
             raise TypeError(f"a list of texts cannot hold {type(text).__name__}")
-    return pack_list(texts)
+    return pack_short_list(texts)
 
 
 def _read_texts(data: bytes, _: int) -> tuple[str, ...]:
-    texts = tuple(unpack_list(data))
-    if any(type(text) is not str for text in texts):
-        raise DecodeError("bad-field", "a list of texts holds something else")
+    texts = unpack_short_list(data)
+    for text in texts:
+        if type(text) is not str:
+            raise DecodeError("bad-field", "a list of texts holds something else")
     return texts
 
 

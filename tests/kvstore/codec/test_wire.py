@@ -11,7 +11,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.codec import wire
-from kvstore.codec.packing import ARRAY_LENGTH_MAX, pack, pack_list, unpack, unpack_list
+from kvstore.codec.packing import (
+    ARRAY_LENGTH_MAX,
+    pack,
+    pack_list,
+    pack_short_list,
+    unpack,
+    unpack_list,
+    unpack_short_list,
+)
 from kvstore.codec.wire import (
     BOOL,
     DEPTH_MAX,
@@ -250,3 +258,21 @@ def test_nested_values_of_no_kind_are_refused(
 ) -> None:
     with pytest.raises(DecodeError, match=error):
         read_nested(pack_list(elements), depth, {1: FISH}, "animal")
+
+
+@given(st.lists(st.none() | st.text(max_size=40) | st.tuples(st.text(), st.booleans()), max_size=3))
+def test_a_short_list_has_the_same_encoding_as_any_list(elements: list[object]) -> None:
+    data = pack_short_list(tuple(elements))
+
+    assert data == pack_list(elements)
+    assert unpack_short_list(data) == tuple(elements)
+
+
+@pytest.mark.parametrize("data", [b"\x91", b"\xa3a", b"\x01\xa3a", b"\xc1", b"\x81\x01\x01"])
+def test_a_malformed_short_list_raises_the_same_error_as_any_list(data: bytes) -> None:
+    with pytest.raises(DecodeError) as expected:
+        unpack_list(data)
+    with pytest.raises(DecodeError) as found:
+        unpack_short_list(data)
+
+    assert str(found.value) == str(expected.value)
