@@ -354,21 +354,24 @@ class View:
         if since is not None:
             first = max(first, history.first_after(since))
         for start in range(first, self._end, BATCH):
-            sequences = range(start, min(start + BATCH, self._end))
-            yield [self._change_row(history.at(sequence), first) for sequence in sequences]
+            yield self._change_rows(history.between(start, min(start + BATCH, self._end)), first)
 
-    def _change_row(self, change: Change, first: int) -> tuple[Any, ...]:
-        """Convert a change to a row of the "changes" section.
+    def _change_rows(self, changes: list[Change], first: int) -> list[Any]:
+        """Convert changes to rows of the "changes" section.
 
         `first` is the sequence number of the first change that the export contains.
         """
-        revision, key, new, old, cause, link = change
-        # Omit a link to a compacted change, even if that change has not been freed yet.
-        link = link if link >= self._first else NO_LINK
-        before: object = None
-        if old is not None:
-            before = old[SEQUENCE] if old[SEQUENCE] >= first else old[:DIRECTORY]
-        return revision, key, None if new is None else new[:DIRECTORY], before, cause, link
+        rows = []
+        for revision, key, new, old, cause, link in changes:
+            after = None if new is None else new[:DIRECTORY]
+            before: object = None
+            if old is not None:
+                before = old[SEQUENCE] if old[SEQUENCE] >= first else old[:DIRECTORY]
+            # Omit a link to a compacted change, even if that change has not been freed yet.
+            rows.append(
+                (revision, key, after, before, cause, link if link >= self._first else NO_LINK)
+            )
+        return rows
 
 
 def config_scalars(config: Config) -> dict[str, Scalar]:

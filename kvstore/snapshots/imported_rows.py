@@ -111,10 +111,15 @@ def read_lock_and_ttl(lock_and_ttl: Any) -> None:
     ):
         raise ImportRefused("the lock and ttl of an entry are not a tuple of five")
     count, holder, since, owner, ttl = lock_and_ttl
-    read_text(holder)
-    read_text(owner)
-    read_number(count)
-    read_number(since)
+    refusal = text_fault("text", holder, NAME_SIZE_MAX)
+    if refusal is not None or (refusal := text_fault("text", owner, NAME_SIZE_MAX)) is not None:
+        raise ImportRefused(str(refusal))
+    if not (
+        type(count) is type(since) is int
+        and 0 <= count <= INTEGER_MAX
+        and 0 <= since <= INTEGER_MAX
+    ):
+        raise _number_error(0, INTEGER_MAX)
     if ttl is not None:
         read_number(ttl, 1)
     # A held lock may have a count of 0 (see `Config.writes_reset_locks`).
@@ -122,7 +127,7 @@ def read_lock_and_ttl(lock_and_ttl: Any) -> None:
         raise ImportRefused("the lock of an entry contradicts itself")
 
 
-def read_change(
+def read_change(  # noqa: C901 (numbers are checked inline, because the history has many rows)
     row: Any,
     number: Callable[[str], int],
     revision_max: int,
@@ -143,10 +148,12 @@ def read_change(
     if type(row) is not tuple or len(row) != 6:
         raise ImportRefused("a change is not a tuple of six")
     revision, key, new, old, cause, link = row
-    read_number(revision, 1, revision_max)
+    if type(revision) is not int or not 1 <= revision <= revision_max:
+        raise _number_error(1, revision_max)
     if type(cause) is not int or cause not in _CAUSES:
         raise ImportRefused("the cause of a change is unknown")
-    read_number(link, NO_LINK, end - 1)
+    if type(link) is not int or not NO_LINK <= link < end:
+        raise _number_error(NO_LINK, end - 1)
     if type(key) is not str or (new is None and old is None):
         raise ImportRefused("a change changes nothing")
     after = None
@@ -154,13 +161,13 @@ def read_change(
         after = records.get(key)
         if after is None or new != after[:DIRECTORY]:
             after = read_record(new, number, revision_max, end)
-    before: Record | int | None
+    before: Record | int | None = old
     if type(old) is tuple:
         before = read_record(old, number, revision_max, end)
         if before[KEY] != key or before[MOD_REVISION] >= revision:
             raise ImportRefused("a change replaces another key, or a later entry")
-    else:
-        before = None if old is None else read_number(old, 0, end - 1)
+    elif old is not None and (type(old) is not int or not 0 <= old < end):
+        raise _number_error(0, end - 1)
     if after is not None and (after[KEY] != key or after[MOD_REVISION] != revision):
         raise ImportRefused("a change makes an entry of another key or revision")
     return revision, key, after, before, cause, link
@@ -229,8 +236,12 @@ def read_quota(row: Any) -> tuple[str, Limits]:
 def read_number(number: Any, low: int = 0, high: int = INTEGER_MAX) -> int:
     """Return `number` if it is an integer from `low` to `high`; else raise `ImportRefused`."""
     if type(number) is not int or not low <= number <= high:
-        raise ImportRefused(f"a number is not an integer from {low} to {high}")
+        raise _number_error(low, high)
     return number
+
+
+def _number_error(low: int, high: int) -> ImportRefused:
+    return ImportRefused(f"a number is not an integer from {low} to {high}")
 
 
 def read_text(text: Any, size: int = NAME_SIZE_MAX) -> str:

@@ -203,24 +203,25 @@ class _Import(ABC):
 
     def _add_changes(self, rows: list[Any]) -> None:
         records, revision_max, end = self._tree.records, self._revision_max, self._end
-        for row in rows:
-            change = read_change(row, self._number, revision_max, end, records)
+        changes, tips, first, number = self._changes, self._tips, self._first, self._number
+        for sequence, row in enumerate(rows, first + len(changes)):
+            change = read_change(row, number, revision_max, end, records)
             revision, key, new, before, cause, link = change
             if revision < self._least:
                 raise ImportRefused("the changes are not in order")
-            if key in self._tips:
-                tip, last = self._tips[key], self._last(key)
+            tip = tips.get(key)
+            if tip is None:
+                old = self._replaced(change)
+            else:
+                last = changes[tip - first]
                 old = last[NEW]
                 wanted = (tip, None) if old is None else (NO_LINK, tip)
                 if (link, before) != wanted or last[REVISION] >= revision:
                     raise ImportRefused("a change does not follow its predecessor")
-            else:
-                old = self._replaced(change)
-            sequence = self._first + len(self._changes)
             if new is not None and new[SEQUENCE] != sequence:
                 raise ImportRefused("a change has the wrong sequence number")
-            self._changes.append((revision, key, new, old, cause, link))
-            self._tips[key] = sequence
+            changes.append((revision, key, new, old, cause, link))
+            tips[key] = sequence
             self._least = revision
 
     def add(self, section: str, rows: list[Any]) -> None:

@@ -63,7 +63,7 @@ def decode_rows(section: str, payload: bytes) -> list[Any]:
         return [form.read_any(form.known(row) if type(row) is tuple else row) for row in rows]
     rows = _known(rows, _WIDTHS[section])
     if section == "changes":
-        return [_change_in(row) for row in rows]
+        _truncate_entries(rows)
     if section == "sessions":
         return [_session_in(row) for row in rows]
     return rows
@@ -76,16 +76,16 @@ def _known(rows: list[Any], width: int) -> list[Any]:
     return rows
 
 
-def _change_in(row: Any) -> Any:
-    """Return a "changes" row, dropping unknown trailing fields from its new and old entry."""
-    if type(row) is not tuple or len(row) != _WIDTHS["changes"]:
-        return row
-    revision, key, new, old, cause, link = row
-    width = _WIDTHS["entries"]
-    if (type(new) is tuple and len(new) > width) or (type(old) is tuple and len(old) > width):
-        new, old = (row[:width] if type(row) is tuple else row for row in (new, old))
-        return revision, key, new, old, cause, link
-    return row
+def _truncate_entries(rows: list[Any]) -> None:
+    """Drop unknown trailing fields from the new and old entries of "changes" rows, in place."""
+    row_width, width = _WIDTHS["changes"], _WIDTHS["entries"]
+    for at, row in enumerate(rows):
+        if type(row) is not tuple or len(row) != row_width:
+            continue
+        revision, key, new, old, cause, link = row
+        if (type(new) is tuple and len(new) > width) or (type(old) is tuple and len(old) > width):
+            new, old = (entry[:width] if type(entry) is tuple else entry for entry in (new, old))
+            rows[at] = revision, key, new, old, cause, link
 
 
 def _session_out(row: tuple[Any, ...]) -> tuple[Any, ...]:

@@ -90,6 +90,11 @@ class History:
         """
         return cast("list[Change]", self.changes[sequence - self.base :])
 
+    def between(self, start: int, end: int) -> list[Change]:
+        """Return the changes with sequence numbers in [`start`, `end`), none of which is freed."""
+        assert start >= self.freed, start
+        return cast("list[Change]", self.changes[start - self.base : end - self.base])
+
     def first_after(self, revision: int) -> int:
         """Return the sequence number of the first change in memory that is newer than `revision`.
 
