@@ -45,6 +45,8 @@ _RECORDS: Final[Mapping[type, Callable[[Any], Iterable[Record | None]]]] = {
     RangeOk: attrgetter("records"),
     **dict.fromkeys((GetOk, CheckOk, LockOk, UnlockOk), lambda result: (result.record,)),
 }
+# The result types for which `answer_size` can be greater than 0.
+_SIZED: Final = frozenset({PutOk, KeysOk, *_RECORDS})
 
 
 def answer_size(result: Result, limit: int) -> int:
@@ -81,9 +83,11 @@ def within(result: Result, answer_max: int) -> Result:
     errors. Any other oversized refusal is replaced by a `TooLarge` that contains the `code` of the
     original refusal.
     """
-    if not isinstance(result, Refusal):
+    if type(result) in _SIZED:
         fits = answer_size(result, answer_max) <= answer_max
         return result if fits else AnswerTooLarge(answer_max)
+    if not isinstance(result, Refusal):
+        return result
     if isinstance(result, TxnFailed):
         return TxnFailed(_first_errors(result.errors, answer_max))
     return _short(result, answer_max)

@@ -73,12 +73,18 @@ def renew_sessions(state: State, command: SessionRenew) -> RenewOk | Refusal:
     if (refusal := texts_fault("ids", command.ids, NAME_SIZE_MAX)) is not None:
         return refusal
     table = state.sessions.table
-    ids = tuple(dict.fromkeys(command.ids))
-    for id_ in ids:
-        if id_ in table and (refusal := state.denied("session_renew", table[id_].node)) is not None:
-            return refusal
-    known = tuple((id_, _arm(state, table[id_])) for id_ in ids if id_ in table)
-    return RenewOk(known, tuple(id_ for id_ in ids if id_ not in table))
+    if state.guarded:
+        for id_ in command.ids:
+            session = table.get(id_)
+            if session and (refusal := state.denied("session_renew", session.node)) is not None:
+                return refusal
+    deadlines, missing = [], []
+    for id_ in command.ids if len(command.ids) == 1 else dict.fromkeys(command.ids):
+        if id_ in table:
+            deadlines.append((id_, _arm(state, table[id_])))
+        else:
+            missing.append(id_)
+    return RenewOk(tuple(deadlines), tuple(missing))
 
 
 def close_session(state: State, command: SessionClose) -> CloseOk | Refusal:

@@ -38,7 +38,9 @@ class Deadlines:
 
         Complexity: O(log n), amortised.
         """
-        deadline = min(now + after, INTEGER_MAX)
+        deadline = now + after
+        if deadline > INTEGER_MAX:  # noqa: PLR1730 (`min` takes three times as long)
+            deadline = INTEGER_MAX
         self.put(name, deadline)
         return deadline
 
@@ -62,6 +64,8 @@ class Deadlines:
         The names remain in the queue until `disarm` removes them. Complexity: O(limit log n).
         """
         heap = self._heap
+        if not heap or heap[0][0] > now:
+            return []
         found: dict[str, int] = {}
         while heap and heap[0][0] <= now and len(found) < limit:
             pair = heappop(heap)
@@ -73,9 +77,9 @@ class Deadlines:
         return list(found)
 
     def _drop_stale(self) -> None:
-        if len(self._heap) > 2 * len(self.table) + 64:
-            self._heap = [(deadline, name) for name, deadline in self.table.items()]
-            heapify(self._heap)
-        heap, get = self._heap, self.table.get
-        while heap and get(heap[0][1]) != heap[0][0]:
+        heap, table = self._heap, self.table
+        if len(heap) > 2 * len(table) + 64:
+            heap[:] = zip(table.values(), table, strict=True)
+            heapify(heap)
+        while heap and table.get(heap[0][1]) != heap[0][0]:
             heappop(heap)

@@ -289,8 +289,8 @@ class State:
 
     def next_deadline(self) -> int | None:
         """Return the first logical time at which a session or key expires, or None."""
-        both = (self.deadlines.next, self.sessions.deadlines.next)
-        return min((deadline for deadline in both if deadline is not None), default=None)
+        key, session = self.deadlines.next, self.sessions.deadlines.next
+        return session if key is None or (session is not None and session < key) else key
 
     def trim_history(self) -> list[Change]:
         """Compact the change history to its configured limit, and free some compacted changes.

@@ -144,7 +144,8 @@ class Sessions:
             ValueError: `executed` was not called after the previous `Execute`, or `index` is below
                 1, or the entry at `index` has already registered a session.
         """
-        self._check_idle()
+        if self._executing is not None:
+            raise _unreported(self._executing)
         if index < 1 or index in self._records:
             raise ValueError(f"entry {index} was already applied, or its index is below 1")
         try:
@@ -195,7 +196,8 @@ class Sessions:
         Raises:
             ValueError: `apply` returned an `Execute`, and `executed` has not been called since.
         """
-        self._check_idle()
+        if self._executing is not None:
+            raise _unreported(self._executing)
         records = self._records
         responses = [record.responses for record in records.values()]
         limits = (self._sessions_max, self._outstanding_max, self._retained_bytes_max)
@@ -273,15 +275,6 @@ class Sessions:
         if self._expire():
             raise ValueError("the sessions exceed sessions_max or retained_bytes_max")
 
-    def _check_idle(self) -> None:
-        """Raise `ValueError` if `apply` returned an `Execute` and `executed` was not called yet."""
-        if self._executing is not None:
-            serial, session = self._executing.serial, self._executing.session
-            raise ValueError(
-                f"the result of command {serial} of session {session} has not been reported: call "
-                "`executed` first"
-            )
-
     def _command(self, command: CommandFields) -> Outcome:
         """Return the outcome of `command`, after dropping the responses that it acknowledges."""
         session, serial, acknowledged, payload = command
@@ -289,7 +282,10 @@ class Sessions:
         if record is None:
             return SessionExpired(session, serial)
         self._records.move_to_end(session)
-        if acknowledged > record.acknowledged:
+        if acknowledged == record.acknowledged + 1:  # the usual case: one command at a time
+            self._retained_bytes -= len(record.responses.pop(record.acknowledged, b""))
+            record.acknowledged = acknowledged
+        elif acknowledged > record.acknowledged:
             self._acknowledge(record, acknowledged)
         if serial < record.acknowledged:
             return SerialStale(session, serial)
@@ -304,8 +300,8 @@ class Sessions:
     def _acknowledge(self, record: _Record, acknowledged: int) -> None:
         """Drop a session's stored responses whose serial numbers are below `acknowledged`."""
         responses = record.responses
-        # Iterate over the shorter of the serial range and the responses, so that acknowledging one
-        # command never scans the whole window.
+        # Iterate over the shorter of the serial range and the responses, so that acknowledging a
+        # few commands never scans the whole window.
         is_short = acknowledged - record.acknowledged <= len(responses)
         for serial in range(record.acknowledged, acknowledged) if is_short else list(responses):
             if serial < acknowledged:
@@ -328,3 +324,11 @@ class Sessions:
         """Remove a session."""
         record = self._records.pop(session)
         self._retained_bytes -= sum(map(len, record.responses.values()))
+
+
+def _unreported(execute: Execute) -> ValueError:
+    """Return the error for a call between `Sessions.apply` and `Sessions.executed`."""
+    return ValueError(
+        f"the result of command {execute.serial} of session {execute.session} has not been "
+        "reported: call `executed` first"
+    )

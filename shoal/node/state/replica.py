@@ -48,9 +48,9 @@ from shoal.node.wire.skip import SKIP, decode_skip
 ANSWER_BYTES_MAX: Final = 1 << 20
 
 #: The maximum size in bytes of an encoded command whose decoded form is cached. The cache is
-#: effective because repeated renewals of a session, or repeated reads of a key, have identical
-#: bytes.
-_CACHED_SIZE_MAX: Final = 128
+#: effective because repeated renewals of a session, repeated reads of a key, and repeated attempts
+#: to acquire a lock have identical bytes.
+_CACHED_SIZE_MAX: Final = 1024
 
 _read_cached: Final = lru_cache(maxsize=256)(read_command)
 
@@ -206,18 +206,20 @@ class Replica(SessionState):
         The store uses `milliseconds`, the timestamp of the log entry, as the current time. If
         `milliseconds` is None, the store uses the timestamp inside the command.
         """
+        store = self.store
         # After `skip_to` the store's index is ahead of the log index.
-        index = max(index, self.store.applied_index + 1)
+        if index <= store.applied_index:
+            index = store.applied_index + 1
         if data.startswith(SKIP):
-            self.store.apply(Noop(), index=max(index, decode_skip(data)))
+            store.apply(Noop(), index=max(index, decode_skip(data)))
             return SKIP
         command, own_time, actor = _read(data)
         now = own_time if milliseconds is None else milliseconds
         if now is not None and now > TIME_MAX:
             # The timestamp is implausibly large, so leave the logical clock unchanged.
             now = None
-        largest = answer_max(self.store, data)
-        applied = self.store.apply(command, index=index, now=now, actor=actor, answer_max=largest)
+        largest = answer_max(store, data)
+        applied = store.apply(command, index=index, now=now, actor=actor, answer_max=largest)
         return _encode(applied.result, largest)
 
 
