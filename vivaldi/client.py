@@ -24,7 +24,8 @@ BAND_FACTOR = 1.6
 
 The band ranges from estimate / r to estimate * r, where r is 1 + `BAND_FACTOR` * error.
 
-With this factor, the band contains the true RTT for 80 % of the pairs in the PlanetLab data set.
+With this factor, the band contains the true RTT for at least 80 % of the pairs in the PlanetLab
+data set.
 """
 
 
