@@ -18,16 +18,16 @@ outputs or timers. Its contract:
    compare-and-set, for blocking queries, as the fencing token of a lock, and to identify the last
    command in a snapshot. Each command's log index must be greater than the index of the previous
    command.
-5. Reads have no side effects. `query` enforces the permissions of an actor (the caller's access
-   token). The other read methods bypass access control.
+5. Reads have no side effects. `query` enforces the permissions of an actor (the accessor ID of
+   the caller's ACL token). The other read methods bypass access control.
 6. Every configurable limit that can change the effect of a command is in `Config`, which is part of
    the replicated state.
 
 `Watches` is a separate state machine, local to one replica. Pass the return value of each `apply`
 to `Watches.publish`, poll the watches, and call `Watches.handle_timeout` at the time that
 `Watches.next_timeout` returns. `SnapshotWriter` serialises a store while writes continue, and
-`SnapshotReader` restores the store. `kvstore.dialects` provides the APIs of Consul, etcd and
-ZooKeeper.
+`SnapshotReader` restores the store. `kvstore.dialects` implements the key-value APIs of Consul,
+etcd and ZooKeeper on top of a store, without a network layer.
 
 >>> from kvstore import Put, Store
 >>> store = Store()

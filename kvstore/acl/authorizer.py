@@ -1,10 +1,13 @@
 """The combined permissions of a set of policies, compiled for fast decisions.
 
-A label is the name of a resource, such as a key. This module defines the precedence of rules. A
-rule for an exact label overrides any rule for a prefix of that label. Among prefix rules, the rule
-with the longest matching prefix applies, regardless of the access level that it grants. Among rules
-for the same label, the precedence from highest to lowest is deny, write, list, read. The order of
-policies and rules does not affect a decision. Tokens and their expiry are handled in access.py.
+A label is a resource's name, such as the key `web/port`. A rule matches either one exact label, or
+all labels that begin with a prefix.
+
+This module defines the precedence of rules. A matching exact rule overrides all prefix rules. Among
+prefix rules, the rule with the longest matching prefix applies, regardless of the access level that
+it grants. Among rules for the same exact label or for the same prefix, the precedence from highest
+to lowest is deny, write, list, read. The order of policies and rules does not affect a decision.
+Tokens and their expiry are handled in access.py.
 
 Rules are stored in dicts by label, and the distinct lengths of all rule prefixes are kept in
 descending order. To find the longest matching prefix rule, the authorizer looks up the label
@@ -58,7 +61,7 @@ class Decision:
     Attributes:
         allowed: Whether the permission is granted.
         resource: The kind of resource, such as `key`.
-        label: The resource's name: a key, the first key of a range, or a node's name.
+        label: The resource's name, such as a key or a node's name; for a range, the first key.
         needed: The requested access level.
         cause: The basis of the decision, such as a rule or the default policy.
         rule: The rule that applied, or None.
@@ -240,7 +243,7 @@ class Authorizer:
         Scanning only the subranges makes the cost of a read depend on the keys that the actor may
         read, not on the size of the store.
 
-        Complexity: O(rules) the first time, then O(subranges + log rules).
+        Complexity: O(rules log rules) the first time, then O(subranges + log rules).
         """
         if self._default >= _READ:
             return [(start, end)]
@@ -258,10 +261,10 @@ class Authorizer:
         return found
 
     def allows_range(self, start: str, end: str | None, level: int) -> bool:
-        """Return whether the access level `level` is granted on every key in [`start`, `end`).
+        """Return whether the access level `level` is granted on the key range [`start`, `end`).
 
-        An `end` of None means no upper bound. Unlike `decide_range`, this method does not report
-        the reason.
+        An `end` of None means no upper bound. This method makes the same decision as
+        `decide_range`, but does not report the reason.
         """
         found = self._keys.find_range(start, end, level)
         return (self._default if found is None else found[0]) >= level
@@ -280,7 +283,7 @@ class Authorizer:
             level: The requested access level: `READ`, `LIST` or `WRITE`.
 
         Raises:
-            ValueError: There is no such resource.
+            ValueError: `resource` is not one of `RESOURCES`.
         """
         if resource not in RESOURCES:
             raise ValueError(f"unknown ACL resource type {resource!r}")

@@ -4,13 +4,13 @@ A document is a list of items: a name with a value (`port = 80`) or with a block
 A block may have labels (`key "web/" { ... }`). This module parses syntax only and does not
 interpret names.
 
-Within a string, everything between `${` and its closing brace is kept unchanged, including quotes
-and newlines, because that text is meant for another program, such as a shell. `%{` has no special
-meaning.
+Within an HCL string, everything between `${` and its closing brace is kept unchanged, including
+quotes and newlines, because that text is meant for another program, such as a shell. `%{` has no
+special meaning.
 
 Unlike HashiCorp's parser, this parser accepts the escape `\/`, and accepts comments in JSON. This
-parser also rejects two errors that HashiCorp's parser ignores: text after a JSON object, and a
-missing final brace.
+parser also rejects two errors that HashiCorp's parser ignores in JSON: text after the top-level
+object, and a missing final brace.
 
 Applications put this parser's error messages into replicated results, which must be equal on
 servers of different releases. The wording of those messages therefore must not change.
@@ -77,7 +77,7 @@ class Reader:
     """A parser for one HCL or JSON document.
 
     Args:
-        text: The document. It is parsed as JSON if it begins with `{`, and as HCL otherwise.
+        text: The document. It is parsed as JSON if its first token is `{`, and as HCL otherwise.
         depth_max: The maximum nesting depth of objects and lists.
     """
 
@@ -92,7 +92,8 @@ class Reader:
         """Parse the whole document and return its items.
 
         Raises:
-            RulesError: The text is neither HCL nor JSON; the error has the line and column.
+            RulesError: The text is neither HCL nor JSON, or is nested too deeply. The error has the
+                line and column.
         """
         items = self._object(1) if self._is_json else tuple(self._items(0, ""))
         if self._offset < len(self._text):

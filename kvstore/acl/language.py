@@ -1,14 +1,14 @@
 """A parser for access control rules written in HCL or JSON.
 
 The parser reads two versions of Consul's ACL rule language: the syntax of Consul 1.4 and later, and
-the legacy syntax (2014 to Consul 1.11). In the legacy syntax, a rule such as `key "web/"` always
-covers every name that begins with the quoted string. Input is limited in size and depth, and every
-error includes its line number.
+the legacy syntax of earlier versions, which Consul 1.11 removed. In the legacy syntax, a rule such
+as `key "web/"` always covers every name that begins with the quoted string. Input is limited in
+size and depth, and every error includes its line number.
 
-Unlike Consul, this parser rejects unknown names and fields. Consul ignores them, so a misspelt rule
-in Consul silently grants too much or too little access.
+Unlike Consul, this parser rejects unknown rule types and fields. Consul ignores them, so a misspelt
+rule in Consul silently grants too much or too little access.
 
-Source: Consul acl/policy.go (parseCurrent, parseLegacy), acl/policy.go of 0.4.
+Source: Consul acl/policy.go (parseCurrent, parseLegacy), and the same file in Consul 0.4.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ def parse_rules(text: str, *, legacy: bool = False) -> tuple[Rule, ...]:
     r"""Parse access control rules in Consul's syntax, and return them in document order.
 
     Args:
-        text: The rules, in at most `TEXT_LENGTH_MAX` characters. The text is parsed as JSON if it
-            begins with `{`, and as HCL otherwise.
+        text: The rules, in at most `TEXT_LENGTH_MAX` characters. The text is parsed as JSON if its
+            first token is `{`, and as HCL otherwise.
         legacy: Whether to use the syntax from before Consul 1.4. In that syntax, `key "web/"` is a
             prefix rule, and if several rules have the same resource type and prefix, only the last
             one applies.
@@ -67,7 +67,7 @@ def read_items(text: str, depth_max: int = DEPTH_MAX) -> tuple[Item, ...]:
     with other rule types.
 
     Raises:
-        RulesError: The text is neither HCL nor JSON.
+        RulesError: The text is neither HCL nor JSON, or is nested deeper than `depth_max`.
 
     >>> read_items('operator = "read"')
     (Item(name='operator', value='read', offset=0),)
