@@ -6,8 +6,8 @@ with their colon) and vectors or lists of these values (as tuples). Other values
 and sets, only need to be well formed, and become `OTHER`. Tags are skipped, so
 `#jepsen.history.Op{...}` is read as a plain map.
 
-The existing EDN libraries for Python build persistent collections with a parser generator. Using
-such a library would add a dependency and be many times slower on a long history.
+A general-purpose EDN library would add a dependency, and would spend time on building collections
+that the checker does not need.
 
 Source: edn-format.org.
 

@@ -2,7 +2,7 @@
 
 This module defines `Operation` and `Recorder`. A history records only what the clients observed, so
 it does not depend on the model that it is checked against. Only the order of the times matters, so
-any clock will do, provided that all times in a history come from the same clock.
+you can use any monotonic clock. All times in a history must come from the same clock.
 
 Source: Herlihy and Wing, "Linearizability: a correctness condition for concurrent objects"
 (1990), section 2: an operation is an interval from its call to its return.

@@ -9,14 +9,15 @@ supported, and the format is detected from the start of the input:
       {:type :invoke, :f :write, :value 3, :process 4, :time 1000, :index 0}
 
 - `history.txt` and `jepsen.log` of old and new Jepsen versions: lines such as these, with any text
-  before the process number. Lines from other loggers and from the nemesis (Jepsen's fault injector)
-  are skipped.
+  before the process number. Unrelated log messages and the steps of the nemesis (Jepsen's fault
+  injector) are skipped.
 
       INFO  jepsen.util - 4  :invoke  :write  3
       2024-05-02 10:11:12,123{GMT}  INFO  [jepsen worker 4] jepsen.util: 4  :ok  :write  3
 
-- Porcupine's key-value logs: maps with a `:key`, and `:get`, `:put` and `:append` for operations.
-  The initial value of each key is the empty string, so check these logs with `Registers("")`.
+- Porcupine's key-value logs: maps that have a `:key` field and the operation `:get`, `:put` or
+  `:append`. The initial value of each key is the empty string, so check these logs with
+  `Registers("")`.
 
 `:ok` means that the operation took effect, and `:fail` means that it did not. `:info` means that
 the operation may take effect at any time or never, so it is recorded as an operation that never

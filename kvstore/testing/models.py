@@ -59,8 +59,8 @@ class Model(Generic[StateT, InputT, OutputT]):
     ) -> tuple[bool, StateT]:
         """Return whether `request` may return `output` in `state`, and the resulting state.
 
-        If `output` is `UNKNOWN`, the response was not observed, and any response is accepted. The
-        resulting state is ignored if the output is not legal.
+        If `output` is `UNKNOWN`, the response was not observed, so this method must accept the
+        operation. The resulting state is ignored if the output is not legal.
         """
         raise NotImplementedError
 
@@ -262,7 +262,7 @@ class Locks(Model[Hashable, LockInput, bool]):
 
     Args:
         reentrant: Whether `Acquire` returns True if the owner already holds the lock. As in Consul,
-            acquisitions are not counted, so one release frees the lock.
+            one release frees the lock, even if the owner acquired the lock several times.
 
     >>> Locks().step("alice", Acquire(owner="bob"), output=True)
     (False, 'alice')
@@ -295,7 +295,7 @@ class Locks(Model[Hashable, LockInput, bool]):
             )
 
     def is_pure(self, request: LockInput, output: Any) -> bool:  # noqa: ARG002 - the model's
-        """Return True for requests that failed."""
+        """Return True for an `Acquire` or `Release` whose output is False."""
         return output is False
 
     def step(self, state: Hashable, request: LockInput, output: Any) -> tuple[bool, Hashable]:
