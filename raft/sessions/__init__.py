@@ -1,4 +1,4 @@
-"""Client sessions, which ensure that a retried command is executed only once.
+"""Client sessions, which ensure that a retried command is executed at most once.
 
 A client that does not learn the outcome of a proposal must retry it, so the command may appear in
 the log twice. Each command therefore carries a session ID and a serial number. The command's
@@ -9,8 +9,9 @@ log entries change it, and snapshots include it.
 `Session` is the client side, and `Sessions` is a replica's table. Neither class depends on `Raft`:
 a session request is an ordinary payload of a log entry.
 
-The table's size is bounded. When a limit is reached, the least recently used session expires, which
-is the session whose latest request is earliest in the log. All replicas must have the same limits.
+The table's size is bounded. When `sessions_max` or `retained_bytes_max` is exceeded, the least
+recently used sessions expire. The least recently used session is the session whose latest request
+is earliest in the log. All replicas must have the same limits.
 
 Source: Raft dissertation 6.3, including least-recently-used expiry and the error for expired
 sessions; dragonboat's client sessions. Deviation from both sources: several commands of one session

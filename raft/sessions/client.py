@@ -29,8 +29,9 @@ class Session:
 
     Args:
         id: The session ID from `SessionRegistered`.
-        outstanding_max: Maximum number of commands in flight. Must not exceed the `outstanding_max`
-            of the servers' `Sessions` table.
+        outstanding_max: How many consecutive serial numbers may be in use, starting at the oldest
+            command in flight. The value must not exceed the `outstanding_max` of the servers'
+            `Sessions` table.
 
     >>> from raft.sessions.requests import decode_request
     >>> session = Session(5)

@@ -71,7 +71,7 @@ class Duplicate(_OfCommand):
 
 @attrs.frozen
 class SessionExpired(_OfCommand):
-    """The session has expired or never existed, so the command is not executed.
+    """The session has expired, was closed or never existed, so the command is not executed.
 
     An earlier copy of the command may have been executed. The client must register a new session,
     and must find out by other means, such as a read, whether the command took effect. If the
@@ -81,7 +81,7 @@ class SessionExpired(_OfCommand):
 
 @attrs.frozen
 class SerialStale(_OfCommand):
-    """The command was not executed, because the client has already acknowledged its response."""
+    """This copy of the command is ignored, because the client acknowledged its serial number."""
 
 
 @attrs.frozen

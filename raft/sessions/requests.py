@@ -70,7 +70,7 @@ class Register(_Request):
 
 
 class Close(_Request):
-    """Close a session. Closing is optional, because unused sessions eventually expire.
+    """Close a session. Closing is optional, because unused sessions expire when the table is full.
 
     Attributes:
         session: The id of the session.

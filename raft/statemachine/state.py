@@ -82,7 +82,7 @@ class SessionState:
 
     Attributes:
         index: The index of the last applied entry.
-        sessions: The client sessions, with the results of their latest commands.
+        sessions: The client sessions, with the results that their clients have not acknowledged.
     """
 
     __slots__ = ("index", "sessions")

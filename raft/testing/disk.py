@@ -31,7 +31,7 @@ class Disk:
     """The disk of one server.
 
     Args:
-        trailing: Number of entries covered by the snapshot that are retained in the log.
+        trailing: Maximum number of entries that stay in the log although the snapshot covers them.
 
     Attributes:
         hard_state: The durable term, vote and commit index.
@@ -78,7 +78,7 @@ class Disk:
         return None
 
     def covers(self, index: int, term: int) -> bool:
-        """Return whether an entry is durable on this disk, in the log or in the snapshot."""
+        """Return whether the durable log or the durable snapshot includes the given entry."""
         if self.snapshot is not None and index < self.snapshot.index and index <= self._base:
             return True
         return index == 0 or self.term_at(index) == term
