@@ -1,7 +1,7 @@
 """The representations of a change to one key: a tuple internally, an `Event` in the API.
 
-The store's history is a list of `Change` values. These values are plain tuples, not tuple
-subclasses, as are the stored records of keys (see `kvstore.entry`).
+The store's history is a list of `Change` values. Like the stored records of keys (see
+`kvstore.entry`), these values are plain tuples, not instances of a tuple subclass.
 """
 
 from __future__ import annotations

@@ -20,8 +20,9 @@ A new command needs the following parts (tests over all commands fail if a part 
 5. a simple reference implementation in `kvstore.testing.naive_store`.
 
 A selection is the set of keys that a command operates on. Specify it either with `prefix` (a plain
-string; "" selects everything), or with the range from `start` (inclusive) to `end` (exclusive; None
-for no upper bound).
+string), or with the range from `start` (inclusive) to `end` (exclusive; None for no upper bound).
+The prefix "" selects all keys except hidden keys, which hold a server's internal state (see
+`kvstore.keys`).
 
 Each command's docstring lists its refusals (error results). Even where `TooLarge` is not listed, a
 command can be refused with `TooLarge` if one of its keys, names or lists exceeds a size limit.
@@ -109,11 +110,10 @@ class Create(Plain):
         ttl: Milliseconds after which the key is deleted unless it is written or touched again. None
             means no TTL.
         sequence: The kind of number to append to `key`, or None to append no number. "counter"
-            appends the next value of the directory's counter, which counts the sequential keys
-            created in the key's directory. A `DeleteRange` that covers a whole directory removes
-            the directory's counter. A new counter starts above every number that a removed counter
-            issued, so a recreated directory never reuses a number. "revision" appends the command's
-            revision, zero-padded to 20 digits.
+            appends the next value of a counter that belongs to the key's directory. A `DeleteRange`
+            that covers a whole directory removes the directory's counter. A new counter starts
+            above every number that a removed counter issued, so a recreated directory never reuses
+            a number. "revision" appends the command's revision, zero-padded to 20 digits.
         width: Minimum number of digits of the counter, which is zero-padded; 1 to 20.
 
     Result: `PutOk` with the full key that was created. Refusals: `Exists`, `NoSession`, `TooLarge`,
@@ -310,11 +310,15 @@ class Range(Plain):
             `min_mod_revision` to get everything that changed since a revision. This option cannot
             be combined with `revision`.
 
-    Result: `RangeOk`. Refusals: `Compacted`, `Future`, `Denied`, `Malformed`. `Denied` means that
-    the token is unknown or expired, lacks the `list` permission that `Config.list_needs_right`
-    requires, or may not access the requested hidden keys. Otherwise, keys that the actor may not
-    read are omitted; the result's `filtered` flag is then true, unless the actor is the anonymous
-    token.
+    Result: `RangeOk`. Refusals: `Compacted`, `Future`, `Denied`, `Malformed`. The result is
+    `Denied` in three cases:
+
+    - The token is unknown or has expired.
+    - `Config.list_needs_right` is set, and the token lacks the `list` permission.
+    - The range selects hidden keys (see `kvstore.keys`), and the token may not access them.
+
+    Otherwise, keys that the actor may not read are omitted; the result's `filtered` flag is then
+    true, unless the actor is the anonymous token.
     """
 
     prefix: str | None = None
@@ -499,7 +503,7 @@ class Tick(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class Rebase(Plain):
-    """Make the store's logical time follow a new leader's clock, continuing from its current value.
+    """Switch the store's logical time to a new leader's clock, without a jump in logical time.
 
     A new leader must propose `Rebase` as its first command. Otherwise, a leader whose clock is
     ahead would expire sessions early, and a leader whose clock is behind would stop logical time
@@ -527,6 +531,8 @@ class Compact(Plain):
 @attrs.frozen(eq=False, repr=False)
 class SetQuota(Plain):
     """Limit the size of a subtree. A key is subject to every quota whose prefix it matches.
+
+    At least one of `max_keys` and `max_bytes` must be set.
 
     Attributes:
         prefix: The prefix of the keys that the quota covers.

@@ -1,4 +1,6 @@
-"""Legacy ACLs (2014 to Consul 1.11), in which the ID of an ACL entry is also its secret.
+"""Consul's legacy ACLs, in which the ID of an ACL entry is also its secret.
+
+Consul introduced these ACLs in 2014, replaced them in version 1.4, and removed them in 1.11.
 
 This module converts a legacy ACL entry to a `Token`. A legacy rule such as `key "web/"` becomes a
 prefix rule (`key_prefix "web/"`). If the ACL entry has the type `client`, the entry's rules apply,
@@ -40,7 +42,8 @@ def legacy_token(
             have no effect.
 
     Raises:
-        ValueError: The ID is empty or is the name of a built-in policy, or the type is unknown.
+        ValueError: The type is unknown, or the ID is empty or reserved. The reserved IDs are
+            `allow`, `deny` and `manage`.
         RulesError: The rules are malformed.
 
     >>> legacy_token("s3cret", rules='key "web/" { policy = "write" }').rules[0].form

@@ -3,9 +3,9 @@
 This module defines only these values, their limits and their validation. language.py parses rules,
 and authorizer.py combines rules.
 
-Source: Consul 1.4 and later (acl/policy.go, agent/structs/acl.go). This module accepts all of
-Consul's resource types, even those that the store does not use (such as `service`), so that
-existing Consul policies can be used unchanged.
+Source: Consul 1.4 and later (acl/policy.go, agent/structs/acl.go). For compatibility with existing
+Consul policies, this module also accepts resource types that the store does not use, such as
+`service`.
 """
 
 from __future__ import annotations
@@ -190,8 +190,7 @@ class Policy:
     """A named set of rules.
 
     Attributes:
-        name: The name that tokens, roles and decisions use for the policy; 1 to `NAME_SIZE_MAX`
-            bytes.
+        name: The name by which tokens and roles refer to the policy; 1 to `NAME_SIZE_MAX` bytes.
         rules: At most `RULES_MAX` rules. If several rules have the same resource type, label and
             `prefix` flag, the precedence from highest to lowest is deny, write, list, read.
         description: A human-readable description.
@@ -227,9 +226,11 @@ class Token:
         secret: The string with which a client authenticates, or a digest of that string; "" if the
             token has no secret. The secret is stored in the store's state and in its snapshots.
         policies: Names of policies, at most `LINKS_MAX`. `SetToken` is refused unless each policy
-            exists. If a policy is removed later, its name stays in this tuple but has no effect.
+            exists. If a policy is removed later, its name stays in this tuple. The name then has no
+            effect until a policy with that name is created again.
         roles: Names of roles, at most `LINKS_MAX`. `SetToken` is refused unless each role exists.
-            If a role is removed later, its name stays in this tuple but has no effect.
+            If a role is removed later, its name stays in this tuple. The name then has no effect
+            until a role with that name is created again.
         rules: Rules that are attached directly to the token instead of to a policy, as in Consul
             before 1.4.
         management: Whether everything is granted regardless of rules, like the `management` token
