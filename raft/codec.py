@@ -1,7 +1,7 @@
 """Encoding of messages and entries, each as a versioned msgpack array.
 
 This codec is optional: `Raft` works on message objects, and any codec may encode them. The codec
-does no framing: one call encodes or decodes one message.
+does no framing, so the transport must preserve the boundaries of each encoded message or batch.
 
 A message is `[version, kind, to, source, term, fields...]`, with the fields in the order of the
 message's constructor. Log entries are encoded column by column, with one byte string for all terms,
@@ -17,9 +17,9 @@ a message as follows:
 
 The decoder does not trust the lengths that the input declares. Decoding takes linear time and
 allocates at most twenty times the input size plus half a megabyte. `DecodeError` is the only
-exception that invalid input causes. Apart from an integer version or kind, an error names the type
-of a wrong value and not the value itself, because formatting an untrusted value can take unbounded
-time or raise `RecursionError`.
+exception that invalid input causes. Formatting an untrusted value can take unbounded time or raise
+`RecursionError`, so an error message shows only the type of a wrong value. An integer version or
+kind is shown as a number.
 """
 
 from __future__ import annotations

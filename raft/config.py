@@ -3,8 +3,8 @@
 The constructor validates all settings, so every `Config` instance is usable.
 
 Source: Raft dissertation chapters 3, 4, 6 and 9; etcd-io/raft Config. Names in parentheses, such as
-MaxSizePerMsg, are the corresponding fields of etcd's Config. Unsafe settings that etcd accepts (a
-message size limit of zero, leases without check-quorum) are rejected here.
+MaxSizePerMsg, are the corresponding fields of etcd's Config. Like etcd, this module rejects lease
+reads without check-quorum. Unlike etcd, this module also rejects a message size limit of zero.
 """
 
 from __future__ import annotations
@@ -112,9 +112,9 @@ class Config:
             network had lost them. Must be at least `persists_max`.
         payload_size_max: Maximum size of one proposal.
         committed_entries_max: Maximum number of entries in one `EntriesCommitted`.
-        forwarding: Whether this server forwards proposals to the leader, and accepts forwarded
-            proposals as the leader. A forwarded proposal can be applied twice if the network
-            duplicates the message; use `raft.sessions` to detect duplicates.
+        forwarding: Whether `Raft.forward` may send proposals to the leader, and whether this server
+            accepts forwarded proposals while it is the leader. A forwarded proposal can be applied
+            twice if the network duplicates the message; use `raft.sessions` to detect duplicates.
         forwarded_max: Maximum number of `Raft.forward` calls on this server whose outcome is
             pending. Each call counts once, however many proposals it contains.
         reads_max: Maximum number of pending reads.

@@ -3,14 +3,11 @@
 `shortest_window` starts from a search that found no linearization. That search was exhaustive, so
 it has visited every state that the system could have been in at any moment.
 
-A window ends when the first operation that cannot be linearized returns. The window begins at a
-call, chosen as late as possible under one condition: the operations in the window must not be
-linearizable from any state that the system could have had at that call. An operation that is
+A window ends at the return of the first operation that cannot be linearized. The window begins at
+the latest call from which the violation is still visible. A violation is visible if the window's
+operations are not linearizable from any state that was possible at that call. An operation that is
 already in flight when the window begins may have taken effect earlier, so the operation is optional
 within the window.
-
-For comparison, Porcupine shows the longest partial linearizations of the whole history, and Knossos
-shows its last search states before the operation that cannot be linearized.
 """
 
 from __future__ import annotations
@@ -191,7 +188,7 @@ class _Possible(Model[frozenset[Any], _Request, Any]):
         request: _Request,
         output: Any,  # noqa: ARG002 - in `request`
     ) -> tuple[bool, frozenset[Any]]:
-        """Return (whether `request` is legal in any of the possible states, the next states)."""
+        """Return whether `request` is legal in any possible state, and the set of next states."""
         steps = (self._model.step(each, request.input, request.output) for each in state)
         after = frozenset(following for legal, following in steps if legal)
         if request.is_optional:
