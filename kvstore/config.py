@@ -51,10 +51,11 @@ class Config:
             2**22 at feature level 2. If the limit is lowered, existing keys that exceed it can
             still be read, changed and deleted. ZooKeeper and Consul state no limit; etcd limits
             only the request size.
-        value_size_max: Maximum size of a value in bytes; 0 to 2**30. Consul's limit is 512 KiB, and
-            etcd's is 1.5 MiB.
+        value_size_max: Maximum size of a value in bytes; 0 to 2**30. By default, Consul limits a
+            value to 512 KiB, and etcd limits a whole request to 1.5 MiB.
         operations_max: Maximum number of operations and checks in a transaction, including the
-            contents of nested transactions; 1 to 1,000,000. The limit of Consul and etcd is 128.
+            contents of nested transactions; 1 to 1,000,000. etcd's default limit is also 128, but
+            applies separately to the checks and to each branch.
         depth_max: Maximum nesting depth of transactions. The range is 1 to 32, or 1 to 128 at
             feature level 2. etcd's limit is 128.
         session_ttl_min: Minimum session TTL in milliseconds; 1 or more. Consul's minimum is 10 s,
@@ -72,8 +73,7 @@ class Config:
             eighth or by 1,024 changes, whichever is greater. With None, changes are kept until a
             `Compact` command (as in etcd) or until they exceed `history_age`.
         history_age: Milliseconds of logical time after which a change may be discarded, even if the
-            history contains fewer than `history_changes` changes; None for no age limit. For
-            comparison, etcd's periodic compaction retains an hour or more.
+            history contains fewer than `history_changes` changes; None for no age limit.
         separator: The character that splits a key into directories. The separator can be changed
             only while the store has no keys, no deleted keys in its history and no counters for
             sequential keys.

@@ -48,8 +48,8 @@ new_tuple: Final = tuple.__new__
 class Entry(NamedTuple):
     """One key with its value and metadata, at one revision.
 
-    This is a named tuple because reads create millions of entries, and no other immutable type is
-    faster to build.
+    This is a named tuple because reads create millions of entries, and a named tuple is faster to
+    build than a frozen class.
 
     Attributes:
         key: A non-empty string without NUL, except that a leading NUL marks a hidden key (see
@@ -71,7 +71,8 @@ class Entry(NamedTuple):
         ttl: The key's TTL in milliseconds, counted from the last write or `Touch` command, or None
             if the key has no TTL.
         expires: Logical time in milliseconds at which the key expires. The value is None if the key
-            has no TTL or was read at a past revision.
+            has no TTL. The value is also None in an entry from a past revision, a watch event or a
+            `CheckOk`, and in a result's `previous` entry.
     """
 
     key: str

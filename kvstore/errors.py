@@ -1,9 +1,13 @@
 """The exceptions of this package. A call that raises one of them has not changed the store.
 
 A command from a replicated log never raises an exception when it fails. The command returns a
-`Refusal` (see `kvstore.refusals`), which is the same on every replica. An exception reports a
-mistake in the calling program, too many watches, invalid input (such as a corrupt snapshot), or a
-direct read, such as `Store.get`, at a revision that is not available.
+`Refusal` (see `kvstore.refusals`), which is the same on every replica. An exception reports one
+of these problems:
+
+- a mistake in the calling program;
+- too many watches;
+- invalid input, such as a corrupt snapshot;
+- an unavailable revision in a direct read, such as `Store.get`.
 """
 
 from __future__ import annotations
@@ -90,7 +94,7 @@ class UnknownWatch(KvstoreError):
 
 
 class TooManyWatches(KvstoreError):
-    """A `Watches` hub has reached its limit on watches and blocking queries.
+    """A `Watches` object has reached its limit on watches and blocking queries.
 
     Attributes:
         limit: The maximum total number of watches and blocking queries.

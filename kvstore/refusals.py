@@ -267,7 +267,8 @@ class Future(Refusal):
 class TooLarge(Refusal):
     """A key, a value or a list is larger than the store allows.
 
-    `TooLarge` also replaces another refusal that is too large to return (see `answer_max` in
+    The store also returns `TooLarge` if a session would exceed `Config.session_keys_max`. In
+    addition, `TooLarge` replaces any refusal that is too large to return (see `answer_max` in
     `Store.apply`).
 
     Attributes:
@@ -408,7 +409,7 @@ class Malformed(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Unsupported(Refusal):
-    """The store does not recognise this command, or `Config.feature_level` is too low for it.
+    """The store does not recognise this command.
 
     The store also returns this refusal for a command that is not allowed inside a transaction, and
     for a configuration whose feature level is higher than this release supports.

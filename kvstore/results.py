@@ -1,8 +1,8 @@
 """The results of successful commands, and `Applied`, which `Store.apply` returns.
 
 Results hold the store's internal `Record` tuples, and convert a record to an `Entry` only when the
-caller accesses the entry, because most results are never inspected. For speed, single-key results
-are not frozen classes; never assign to their fields.
+caller accesses the entry, because most results are never inspected. For speed, the most common
+results are not frozen classes; never assign to their fields.
 """
 
 from __future__ import annotations
@@ -69,8 +69,8 @@ class DeleteOk:
         previous_records: The records of the deleted keys; empty unless the command set
             `want_previous`.
         next: The first key that was not deleted because the command's `limit` was reached, or None
-            if no selected key remains. To continue, pass this key as `start` of another
-            `DeleteRange`.
+            if no selected key remains. To delete the remaining keys, apply the same `DeleteRange`
+            again.
     """
 
     count: int
@@ -191,7 +191,7 @@ class GetOk:
     Attributes:
         record: The key's record, or None if the key is absent.
         expires: Logical time in milliseconds at which the key expires, or None if the key has no
-            TTL.
+            TTL or was read at a past revision.
         index: The revision of the key's last change, as returned by `Store.index_of`, for use in a
             blocking query.
         revision: The revision that was read.
@@ -216,7 +216,8 @@ class RangeOk:
         records: The records of the returned keys, in the requested sort order. The values are empty
             if the command set `keys_only`.
         count: The total number of keys in the prefix or range, at `revision`, that the caller has
-            permission to read. Limits and filters do not affect the count.
+            permission to read. The command's limits, revision filters and `after` do not affect the
+            count.
         next: The last key returned, if a limit truncated a result sorted by key; otherwise None.
             To read the next page, pass this value as the command's `after`.
         more: Whether a limit truncated the result.
@@ -228,7 +229,8 @@ class RangeOk:
             false for an anonymous caller. Like Consul's header X-Consul-Results-Filtered-By-ACLs,
             this flag reveals that such keys exist.
         deleted: The keys that were deleted after the revision in the command's
-            `include_deleted_since`, in order, each paired with the revision of its deletion.
+            `include_deleted_since`, in key order, each paired with the revision of its deletion.
+            Keys that have been created again are omitted.
         expiries: A (key, expiry time) pair for each returned key that has a TTL; empty for a read
             at a past revision. The time is in milliseconds on the store's logical clock.
     """
@@ -347,8 +349,8 @@ class CloseOk:
     """The result of closing or invalidating sessions.
 
     Attributes:
-        sessions: The IDs of the sessions that ended, in order; empty if no session ended.
-        released: The number of locks released.
+        sessions: The IDs of the sessions that ended, sorted by ID; empty if no session ended.
+        released: The number of keys that were unlocked but not deleted.
         deleted: The number of keys deleted.
     """
 
@@ -362,7 +364,8 @@ class TickOk:
     """Sessions and keys whose deadlines had passed were expired.
 
     Attributes:
-        sessions: The IDs of the sessions that ended, in order.
+        sessions: The IDs of the sessions that ended. The IDs are sorted, or are in order of expiry
+            if `Config.counted_from` is set.
         keys: The number of keys deleted because their own TTL expired.
         more: Whether expired sessions or keys remain to be removed; if so, apply another `Tick`.
     """
