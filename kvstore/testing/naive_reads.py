@@ -105,7 +105,7 @@ def folded(command: Keys, keys: Sequence[str]) -> tuple[list[str], str | None]:
 
 
 def failing(command: Check, entries: Entries) -> tuple[str, Entry | None] | None:
-    """Return the first key that fails a check and its entry, or None if all keys pass.
+    """Return (key, entry) for the first key that fails a check, or None if all keys pass.
 
     If the check fails on a range that contains no keys, the result is (start of the range, None).
     """
@@ -158,8 +158,8 @@ def _check_revision(run: Run, revision: int | None) -> None:
 def _entries(run: Run, revision: int | None) -> Entries:
     """Return the entries as of `revision`.
 
-    If `revision` is None or is the current revision, the result includes the running command's
-    writes.
+    The result includes the running command's writes if `revision` is None or is `run.index`, the
+    revision of those writes.
     """
     if revision is None or revision == run.index:
         return run.state.entries
@@ -173,7 +173,7 @@ def _revision_read(run: Run, revision: int | None) -> int:
 
 
 def allow_check(run: Run, command: Check) -> None:
-    """Raise `Refused` unless the command's token may read every key that the `Check` selects."""
+    """Raise `Refused` unless the command's token may read the key or key range of the `Check`."""
     if command.key is not None:
         run.allow("check", command.key)
     else:

@@ -1,7 +1,7 @@
 """The execution context of one command in `NaiveStore`, the reference model of the store.
 
-`Run` provides the permission checks, limits, writes and deletions that commands share. Any step may
-raise `Refused`. `NaiveStore` then discards the copy of the state that the command modified.
+`Run` provides the permission checks, limits, writes and deletions that commands share. A check that
+fails raises `Refused`. `NaiveStore` then discards the copy of the state that the command modified.
 """
 
 from __future__ import annotations
@@ -114,7 +114,7 @@ class Run:
         return self._actor is None or self._actor == ANONYMOUS
 
     def allow_range(self, operation: str, bounds: Bounds, level: Level) -> None:
-        """Raise `Refused` unless the command's token has `level` access to all keys in `bounds`."""
+        """Raise `Refused` unless the command's token has `level` access to the range `bounds`."""
         authorizer = self.acl.authorizer(self._actor, self.clock)
         if authorizer is None:
             decision = self.acl.explain(self._actor, operation, bounds[0], now=self.clock)

@@ -143,7 +143,8 @@ def select(entries: Entries, bounds: Bounds) -> list[Entry]:
 def record_of(entry: Entry) -> Record:
     """Convert an `Entry` to the record tuple that result objects contain.
 
-    The sequence number and the directory number are 0, because an `Entry` has neither.
+    The record's last two fields (the store's internal sequence number and directory number) are 0,
+    because an `Entry` has no such fields.
     """
     lock_and_ttl = make_lock_and_ttl(
         entry.lock_count, entry.lock_session, entry.lock_revision, entry.owner, entry.ttl
@@ -162,7 +163,7 @@ def record_of(entry: Entry) -> Record:
 
 
 def is_same(old: Entry | None, new: Entry | None) -> bool:
-    """Return whether a key is unchanged, ignoring its revision, version and expiry time."""
+    """Return whether a key is unchanged, ignoring `mod_revision`, `version` and `expires`."""
     if old is None or new is None:
         return old is new
     stamps: dict[str, Any] = {"mod_revision": 0, "version": 0, "expires": None}

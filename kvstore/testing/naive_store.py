@@ -1,11 +1,13 @@
-"""A naive reference model of the store, which implements commands by copying and scanning.
+"""A naive reference model of the store: commands are implemented by copying and scanning.
 
-`NaiveStore` returns the results that `kvstore.Store` must return. `NaiveStore` shares data types
-(such as commands, results and entries), small helper functions and the access control code with
-`Store`. The model implements each command independently, and is not optimised. Keys are in a dict,
-the history is a list of copies of that dict, and quotas and deadlines are computed by full scans.
-Tests compare the two implementations after every command of a random log. A difference reveals a
-bug in one of the implementations.
+`NaiveStore` returns the results that `kvstore.Store` must return. A few details may differ, such as
+the internal fields of records and the `index` in the result of a read.
+
+`NaiveStore` shares data types (such as commands, results and entries), small helper functions and
+the access control code with `Store`. The model implements each command independently, and is not
+optimised. Keys are in a dict, the history is a list of copies of that dict, and quotas and
+deadlines are computed by full scans. Tests compare the two implementations after every command of a
+random log. A failed comparison reveals a bug in one of the implementations.
 
 Commands must be well-formed; the validation of malformed commands is tested separately.
 `NaiveStore` ignores the configured history limits, so only `Compact` discards history.

@@ -1,7 +1,7 @@
 """Renders a linearizability report as one HTML page.
 
 The page is self-contained (no scripts, fonts or external resources), and the same report always
-produces the same page. The page is ASCII, so it can be written in any encoding.
+produces the same page. The page is ASCII, so it can be saved in any ASCII-compatible encoding.
 
 A part consists of the operations on one key. The page has a timeline for each part that is not
 linearizable (illegal) or whose check did not finish (undecided), up to `PARTS_MAX` parts. A
@@ -17,7 +17,7 @@ idle time takes no space. A timeline shows:
 Linearizable parts are only counted, except that the first part is drawn if all parts are
 linearizable.
 
-Source: Porcupine visualization.go, which draws the same chart with scripts.
+Source: Porcupine visualization.go, which draws a similar chart with scripts.
 """
 
 from __future__ import annotations

@@ -76,8 +76,8 @@ class Report:
     """The verdict for a history. A `Report` is truthy only if the history is linearizable.
 
     Attributes:
-        verdict: ILLEGAL if the operations on any key are not linearizable. Otherwise, UNDECIDED if
-            the search for any key is unfinished, and LEGAL if all searches succeeded.
+        verdict: ILLEGAL if the check found a violation on any key. Otherwise, UNDECIDED if the
+            search for any key is unfinished, and LEGAL if all searches succeeded.
         parts: The verdict for each key, in the order of each key's first call.
         steps: The number of calls to `Model.step` that the check made, excluding the calls made to
             find each `Part.window`.
@@ -92,7 +92,7 @@ class Report:
 
     @property
     def illegal(self) -> tuple[Part, ...]:
-        """The results for the keys whose operations are not linearizable."""
+        """The results for the keys on which the check found a violation."""
         return tuple(part for part in self.parts if part.verdict is Verdict.ILLEGAL)
 
     def __bool__(self) -> bool:

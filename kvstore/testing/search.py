@@ -9,8 +9,8 @@ A configuration, or search state, consists of the operations linearized so far a
 model state. The linearized operations are represented as follows:
 - Operations that returned are numbered in return order. `base` is the first such operation that is
   not yet linearized. An operation that was called after `base` returned cannot be linearized next.
-  `mask` has a bit for each later operation that is linearized, counted from `base`. The size of
-  `mask` therefore depends on how many operations overlap in time, not on the length of the history.
+  Bit i of `mask` is set if operation `base + i` is linearized. The size of `mask` therefore depends
+  on how many operations overlap in time, not on the length of the history.
 - Operations that never returned are numbered in call order. `pending` has a bit for each such
   operation that is linearized.
 
@@ -61,7 +61,8 @@ class Timeline:
         returns: For each operation that returned, the position of its return.
         pure: For each operation, whether `Model.is_pure` reports that it never changes the state.
         candidates: For each operation that returned, the operations in flight just before its
-            return, in call order. The operation itself is included.
+            return, in call order. The operation itself is included, but operations that never
+            returned are not.
         eager: For each operation that returned, its `candidates` that are pure.
         pending: For each operation that returned, the number of operations that were called before
             its return and never returned.
@@ -146,9 +147,8 @@ class Search:
             the linearizations that reach `furthest`, the longest are kept. For a linearizable
             history, the list holds the complete linearization, which may omit operations that never
             returned.
-        furthest: The index in `timeline.operations` of the earliest-returning operation that the
-            search has not managed to linearize together with all operations that returned before
-            it.
+        furthest: The highest `base` that the search has reached. This is the index in
+            `timeline.operations` of the first operation that the search could not linearize.
         seen: The visited search states. In each dict key (base, mask, state), `base` and `mask`
             identify the returned operations that are linearized, and `state` is the model's state.
             Each dict value lists bit masks of the linearized operations that never returned.
