@@ -1,10 +1,9 @@
 """Log entries, which are replicated, stored and delivered to the application.
 
 `Entries` represents consecutive entries as one value. The payloads are stored in one tuple, and the
-terms are run-length encoded ("runs"). Empty (no-op) entries and configuration entries are called
-internal entries, and are listed separately ("marks"). A batch of a thousand entries is therefore
-one object, shared by the leader, followers, storage and application, and most protocol steps handle
-the batch without looping over its entries.
+terms are run-length encoded ("runs"). Empty (no-op) entries and configuration entries are also
+listed separately ("marks"). A batch of a thousand entries is therefore one object, and most
+protocol steps handle the batch without looping over its entries.
 """
 
 from __future__ import annotations

@@ -6,13 +6,17 @@ from enum import Enum
 
 
 class RaftError(Exception):
-    """Base class of the exceptions of this package."""
+    """Base class of this package's errors.
+
+    Most invalid arguments raise `TypeError` or `ValueError` instead.
+    """
 
 
 class Drop(Enum):
-    """Why a proposal or membership change was dropped. The error message starts with the value.
+    """Why a proposal or membership change was dropped.
 
-    Add new values at the end, because `raft.codec` encodes a value as its position in this enum.
+    The message of a `ProposalDropped` starts with the value of its reason. Add new reasons at the
+    end, because `raft.codec` encodes a reason as its position in this enum.
     """
 
     NOT_LEADER = "this server does not lead"
@@ -39,7 +43,9 @@ class ProposalDropped(RaftError):
 
     Attributes:
         reason: Why the proposal was dropped.
-        leader: The leader, or None if the leader is unknown.
+        leader: The leader's ID, or the transfer target's ID if `reason` is `Drop.TRANSFERRING`.
+            None if the leader is unknown. For some reasons, such as `Drop.TOO_LARGE`, the value is
+            always None.
     """
 
     def __init__(self, reason: Drop, leader: str | None = None) -> None:
@@ -93,7 +99,8 @@ class ReadRefused(RaftError):
     """A read was rejected before it started.
 
     Attributes:
-        leader: The leader, or None if the leader is unknown.
+        leader: The leader's ID. None if the leader is unknown, or if the read exceeded
+            `Settings.requests_max` of `raft.statemachine`.
     """
 
     def __init__(self, why: str, leader: str | None = None) -> None:
@@ -112,7 +119,7 @@ class UnknownSequence(RaftError):
 class CompactionRefused(RaftError):
     """`compact` was called with an invalid index, or with the file of an earlier snapshot.
 
-    The index must be applied, and must be above the last snapshot's index.
+    A valid index is above the last snapshot's index and at most `Raft.applied_index`.
     """
 
 

@@ -2,13 +2,13 @@
 
 Idle groups can stop their heartbeats (quiesce), and then cause no network traffic.
 
-`Groups` is a state machine with the same sans-I/O interface as `Raft`. `Groups` runs the timers of
+`Groups` is a sans-I/O state machine, like `Raft`. `Groups` runs the timers of
 all groups, and combines their outputs into batches of messages (frames), normally one per peer, and
 into one disk write. `raft.wal.GroupStorage` stores those writes. The groups are independent of each
 other. The cost of an input does not depend on the number of idle groups, unless the input marks a
 peer as unreachable or as reachable again.
 
-Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats and quiescence.
+Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class GroupOutput:
 
 @frozen
 class UnknownGroup:
-    """A message from the server `source` was dropped, because `Groups` has no such group.
+    """A message from the server `source` was dropped, because `Groups` does not contain `group`.
 
     If this server should be a member of the group, call `Groups.add`. The dropped message does no
     harm, because a leader retransmits its messages.
@@ -195,9 +195,9 @@ class Groups(Generic[_M]):
     def __getitem__(self, group: str) -> _M:
         """Return a group's state machine, and mark the group to be polled by the next `poll`.
 
-        Look up the state machine for each request instead of storing a reference, because `Groups`
-        does not poll a state machine that was called through a stored reference. Never call the
-        state machine's `poll`.
+        Look up the state machine for each request instead of storing a reference. `Groups` does not
+        notice a call through a stored reference, so the outputs of that call would be delayed.
+        Never call the state machine's `poll`.
         """
         return self._touch(self._groups[group])
 

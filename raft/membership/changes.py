@@ -137,7 +137,7 @@ class Transition(Enum):
     IMPLICIT = "implicit"
     """Use a joint configuration, which the leader ends automatically as soon as possible."""
     EXPLICIT = "explicit"
-    """Use a joint configuration, which lasts until `Change.leave_joint()` is proposed."""
+    """Use a joint configuration, which lasts until you end it with `Change.leave_joint()`."""
 
 
 def _check_changes(changes: Iterable[SingleChange]) -> tuple[SingleChange, ...]:

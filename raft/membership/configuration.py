@@ -9,7 +9,7 @@ voter that is demoted in a joint change stays a voter of the old set until the j
 is left. During the joint configuration, that voter is listed in `learners_next`. Afterwards, the
 server is a learner.
 
-Witnesses are an addition to the algorithm in the Raft dissertation. A witness votes and
+This package extends the algorithm of the Raft dissertation with witnesses. A witness votes and
 acknowledges entries without storing the entries' commands (payloads). No quorum may consist only of
 witnesses, so every committed payload is stored on at least one voter that is not a witness. A
 witness can be added and removed. Because a witness lacks the payloads, it cannot become an ordinary
