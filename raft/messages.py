@@ -1,4 +1,6 @@
-"""The messages between servers, one slotted class each, named as in the Raft paper or in etcd.
+"""The messages between servers, one slotted class each.
+
+Most messages are named as in the Raft paper or in etcd.
 
 Messages are created on hot paths, so they are not frozen; treat them as immutable. `Raft` does not
 check the types of their fields, so the decoder must check the types, as `raft.codec` does. If every
@@ -8,8 +10,8 @@ To add a message, write its class, append it to `Message`, define its encoding i
 add its handler to `raft.server.server.HANDLERS`. A server that does not support the new message
 drops it.
 
-Every message has the server IDs `to` and `source`, and `term`. `term` is the sender's current term,
-except in
+Every message has the fields `to`, `source` and `term`. `to` and `source` are server IDs. `term` is
+the sender's current term, except in
 - `RequestPreVote`, which carries the term in which its sender would campaign, and a granted
   `RequestPreVoteResponse`, which repeats that term;
 - `Propose`, `ReadIndex` and `TransferLeadership`, which are client requests forwarded by a
@@ -109,9 +111,10 @@ class AppendEntriesResponse(Value):
     """A follower's acknowledgement of durable entries, or its report of a log mismatch.
 
     Attributes:
-        rejected: Whether the follower's log failed the consistency check.
+        rejected: Whether the follower's log failed the consistency check, or the leader's term is
+            stale.
         index: On success, the last index up to which the follower's durable log matches the
-            leader's log. On rejection, the `prev_index` that did not match.
+            leader's log. On rejection, the `prev_index` that did not match; 0 for a stale term.
         hint_index: On rejection, the index at which the leader should probe next. The hint is the
             follower's last entry that has an index of at most `index` and a term of at most the
             request's `prev_term`.
@@ -349,13 +352,15 @@ class TransferLeadership(_Message):
 class ReadIndex(_Message):
     """A follower's request for the read index of a linearizable read.
 
-    If `term` is the leader's term, and the leader and the follower together are a quorum, the
-    request itself confirms the leadership, provided that the leader has committed an entry in its
-    term. Otherwise the leader confirms its leadership with a round of heartbeats before it
-    responds.
+    In general, the leader confirms its leadership with a round of heartbeats before it responds.
+    The leader skips that round if all of these conditions hold:
+    - `term` is the leader's term;
+    - the leader and the follower together are a quorum;
+    - the leader has committed an entry in its term.
 
     Attributes:
-        request: A request ID that the response echoes; never reused, even after a restart.
+        request: A request ID that the response echoes. At each start, a server chooses its first
+            request ID at random, to avoid reusing an ID from before a restart.
     """
 
     request: int
@@ -383,7 +388,7 @@ class Propose(_Message):
     """Proposals that a follower forwards to the leader. The message's term is 0.
 
     Attributes:
-        request: A request ID that the response echoes; never reused, even after a restart.
+        request: A request ID that the response echoes; chosen like `ReadIndex.request`.
         payloads: The proposed commands, in order.
     """
 

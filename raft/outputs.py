@@ -1,7 +1,7 @@
 """The outputs of `Raft`: I/O requests ("effects") for the driver, and events for the application.
 
-Effects are named in the imperative, and events in the past tense. All outputs share one queue, in
-order of occurrence. `Persist`, `EntriesCommitted` and a leader's replication messages are built
+Effects are named in the imperative, and most events in the past tense. All outputs share one queue,
+in order of occurrence. `Persist`, `EntriesCommitted` and a leader's replication messages are built
 when they are polled, so the work between two polls is batched. For speed, `SendMessage`, `Persist`
 and `EntriesCommitted` are not frozen; never modify their instances.
 """
@@ -218,7 +218,11 @@ class ProposalsExpired:
 
 
 class Outcome(Enum):
-    """The outcome of a forwarded proposal."""
+    """The outcome of a forwarded proposal.
+
+    If the network duplicates a forwarded proposal, the leader treats each copy as a separate
+    proposal. The outcome then describes only one copy, and another copy may still take effect.
+    """
 
     COMMITTED = "committed"
     """The proposal was committed."""
