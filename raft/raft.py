@@ -48,8 +48,8 @@ class Raft:
     The driver handles each output at its own pace:
     - `SendMessage`: send the message at any time, or drop it. Any write that the message depends on
       is already durable.
-    - `Persist`: write the state, in order, then call `persisted(seq)`. Several writes may share one
-      sync (group commit). Outputs that depend on the write are withheld until then.
+    - `Persist`: write the state, in order, then call `persisted(seq, now)`. Outputs that depend on
+      the write are withheld until that call. Several writes may share one sync (group commit).
     - events: apply `EntriesCommitted` and `SnapshotInstalled` in order, and respond to
       `SnapshotChunkRequested` by calling `snapshot_chunk_read`. The other events report outcomes
       and state changes.
@@ -65,7 +65,7 @@ class Raft:
         config: The server's settings.
         rng: The only source of randomness: `Random()` in production, a seeded generator in tests.
             One number from `rng` is combined with `id` to seed a private generator, so servers with
-            equal seeds do not campaign simultaneously.
+            equal seeds still choose different election timeouts.
         now: The current time in seconds, on a monotonic clock.
         stored: The state that was read from disk.
 
@@ -176,7 +176,7 @@ class Raft:
 
     @property
     def configuration(self) -> Configuration:
-        """The current configuration."""
+        """The current configuration. A configuration takes effect when its entry is applied."""
         return self._core.configuration
 
     @property
@@ -283,7 +283,8 @@ class Raft:
         The fields must have their declared types, which are not checked here: `raft.codec` checks
         them when it decodes, and a custom codec must do so as well.
 
-        Outputs: any responses, writes and events, or `MessageRejected` if the message is dropped.
+        Outputs: any responses, writes and events, or `MessageRejected` if the message is invalid.
+        An outdated message may be dropped without any output.
 
         Raises:
             TypeError: `message` is not a message.
@@ -303,10 +304,10 @@ class Raft:
     def unreachable(self, peer: str, now: float) -> None:
         """Report that a server is down, or that the connection to it broke.
 
-        A leader stops pipelining entries to `peer`, and may quiesce the group even if `peer` lags.
-        A quiescent follower wakes if `peer` is its leader, and a quiescent leader wakes if it has
-        lost its quorum. The report applies until `reachable` is called or a message from `peer`
-        arrives.
+        A leader stops pipelining entries to `peer`, and `quiesce` no longer requires `peer` to be
+        up to date. A quiescent follower wakes if `peer` is its leader, and a quiescent leader wakes
+        if it has lost its quorum. The report applies until `reachable` is called or a message from
+        `peer` arrives.
         """
         self._core.clock(now)
         self._server.unreachable(peer)
@@ -357,6 +358,7 @@ class Raft:
         Returns:
             The entry's `LogId`. The command is committed when `EntriesCommitted` has that term and
             index, and lost when `ProposalsLost` lists the entry; until then the outcome is unknown.
+            `ProposalsExpired` reports that this server cannot determine the outcome.
 
         Raises:
             NotLeader: This server is not the leader; retry at the exception's `leader`.
@@ -534,7 +536,8 @@ class Raft:
 
         Returns:
             The entry's `LogId`. `ConfigurationChanged` reports that the change took effect, and
-            `ProposalsLost` reports that it was lost.
+            `ProposalsLost` reports that the change was lost. `ProposalsExpired` reports that this
+            server cannot determine the outcome.
 
         Raises:
             NotLeader: This server is not the leader; retry at the exception's `leader`.
@@ -554,7 +557,7 @@ class Raft:
     def transfer(self, to: str, now: float) -> None:
         """Transfer leadership to the server `to`; a follower forwards the request to its leader.
 
-        Outputs: `TransferFinished` on the leader, within `Config.transfer_timeout` seconds. The
+        Outputs: `TransferFinished` on the leader, within `Config.transfer_limit` seconds. The
         leader accepts no proposals during the transfer.
 
         Raises:
@@ -622,9 +625,11 @@ class Raft:
         Use this method only if the quorum is permanently lost. Committed entries that this server
         lacks are lost. Uncommitted entries in this server's log become committed. Call the method
         on one server only: the server with the most up-to-date log. The other servers must never
-        restart with their old data. The cluster keeps its ID, the remaining members keep their
-        addresses and metadata, and the former members that are not in `configuration` are recorded
-        as removed (unless `Config.reuse_ids` is true).
+        restart with their old data.
+
+        The cluster keeps its ID, and the remaining members keep their addresses and metadata.
+        Former members that are not in `configuration` are recorded as removed, unless
+        `Config.reuse_ids` is true.
 
         Raises:
             ValueError: This server cannot be the leader in `configuration`, or the configuration
@@ -696,8 +701,9 @@ class Raft:
 
         Returns:
             Whether this server is now quiescent. Only a leader with `Config.quiescence` enabled can
-            quiesce the group. Nothing may be pending, a quorum must be reachable, and each member
-            must be up to date or reported `unreachable`.
+            quiesce the group. The leader must have no pending write, read, transfer or membership
+            change. A quorum must be reachable, and each member must be up to date or reported
+            `unreachable`.
         """
         self._core.clock(now)
         core, leader = self._core, self._server.leader
