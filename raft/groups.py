@@ -2,11 +2,11 @@
 
 Idle groups can stop their heartbeats (quiesce), and then cause no network traffic.
 
-`Groups` is a sans-I/O state machine, like `Raft`. `Groups` runs the timers of
-all groups, and combines their outputs into batches of messages (frames), normally one per peer, and
-into one disk write. `raft.wal.GroupStorage` stores those writes. The groups are independent of each
-other. The cost of an input does not depend on the number of idle groups, unless the input marks a
-peer as unreachable or as reachable again.
+`Groups` is a sans-I/O state machine, like `Raft`. `Groups` runs the timers of all groups, and
+combines their outputs into batches of messages (frames), normally one per peer, and into one disk
+write. `raft.wal.GroupStorage` stores those writes. The groups are independent of each other. The
+cost of an input does not depend on the number of idle groups, unless the input marks a peer as
+unreachable or as reachable again.
 
 Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats.
 """

@@ -9,16 +9,16 @@ A configuration takes effect when its entry is delivered. Quorums of consecutive
 overlap, so an election is unsafe only if the candidate's configuration is at least two changes out
 of date. No such candidate can win an election. Consider two consecutive configuration entries, an
 earlier and a later one, neither of which has taken effect on the candidate:
-- a leader appends a configuration only after the previous one has taken effect on the leader, and
-  is therefore committed;
+- a leader appends a configuration only after the previous configuration is committed and has taken
+  effect on the leader;
 - the message that carries the later configuration entry therefore also reports the earlier
   configuration as committed. The receiver stores the later entry and the commit index in the same
   `Persist`;
 - no server campaigns or becomes leader while a configuration that it knows to be committed has not
   taken effect;
 - so a candidate that is two changes behind lacks the later entry. The quorum that committed that
-  entry overlaps the candidate's quorum, and a server in both quorums denies its vote because its
-  log is more up to date than the candidate's log.
+  entry overlaps the candidate's quorum. A server in both quorums has a more up-to-date log than the
+  candidate, and therefore denies its vote.
 
 Source: Raft paper 5.3 (commit and last applied); etcd-io/raft for activating a configuration when
 it is applied. Deviation: the dissertation (4.1) activates a configuration as soon as the entry is
@@ -38,7 +38,7 @@ from raft.stored import Snapshot, for_application
 
 
 class Applying:
-    """Delivers committed entries in order, each exactly once.
+    """Delivers committed entries and leaders' snapshots to the application, in log order.
 
     Args:
         core: The state that all components share.

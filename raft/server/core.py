@@ -1,4 +1,4 @@
-"""The state that all components of a server share: Raft paper figure 2, and the outputs.
+"""The state that a server's components share, including the Raft paper's variables (figure 2).
 
 This module holds the output queue, the time and the current leader, but no protocol rules.
 
@@ -97,7 +97,7 @@ class Core:
         self._number = 0
 
     def begin_stream(self, rng: Random) -> None:
-        """Seed this server's random number generator with its ID and one number from `rng`.
+        """Seed the random number generator with this server's ID and one number from `rng`.
 
         Without the ID, servers with equal seeds would choose equal election timeouts and split
         every vote.

@@ -1,11 +1,12 @@
-"""Writes to the disk, and the messages that have to wait for them.
+"""Disk writes, and the messages that have to wait for those writes.
 
 This module builds the `Persist`s and withholds the messages that depend on them.
 
-The state that a message reports must be durable before the message is sent: terms, votes,
-acknowledged entries, and a candidate's whole log. A message passed to `send_when_durable` therefore
-waits for all writes that are pending at that moment. Other messages, notably a leader's
-`AppendEntries`, are sent immediately, so the leader and the followers write in parallel.
+A vote, a vote request or an acknowledgement may be sent only when the state that it reports is
+durable. That state is the term, the vote, the acknowledged entries, or a candidate's whole log. A
+message passed to `send_when_durable` therefore waits for all writes that are pending at that
+moment. Other messages, notably a leader's `AppendEntries`, are sent immediately, so the leader and
+the followers write in parallel.
 
 A write that was issued before a log truncation does not make any entry at the truncated indexes
 durable. If an entry with the same index and term is appended again, the entry is durable only when
@@ -13,9 +14,10 @@ the new write completes. Otherwise, the completion of the old write could be mis
 completion of the new write (an ABA problem).
 
 Source: Raft paper figure 2 ("updated on stable storage before responding"); dissertation 10.2.1;
-etcd-io/raft's asynchronous storage writes. Deviation: etcd sends vote requests before the log that
-the requests describe is durable. If such an etcd candidate crashes and loses the unwritten entries,
-it can be elected although it lacks entries that its voters have.
+etcd-io/raft's asynchronous storage writes. Deviation: in that asynchronous mode, etcd-io/raft can
+send a vote request before the log that the request describes is durable. If such a candidate
+crashes and loses the unwritten entries, it can be elected although it lacks entries that its voters
+have.
 """
 
 from __future__ import annotations
@@ -109,7 +111,7 @@ class Durability:
             self._core.outputs.append(self._intent)
 
     def term_began(self) -> None:
-        """Queue a write of a new term, and drop earlier terms' messages that wait for a write.
+        """Queue a write of a new term, and drop the withheld messages of earlier terms.
 
         The dropped messages are obsolete. A waiting acknowledgement of entries could even be wrong,
         because the new leader may replace the acknowledged entries before they are durable.

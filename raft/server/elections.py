@@ -3,9 +3,10 @@
 All role changes and term changes of a running server happen in this module. The module reads the
 log, but never modifies it.
 
-Source: Raft paper 5.2 and 5.4.1; dissertation 3.10 (transfer), 4.2.3 and 6.2 (stickiness), 9.6
-(pre-vote); raft-rs for priorities and for the commit index in votes. Without the commit index in
-vote messages, a cluster of two servers can deadlock after one server is removed (etcd issue 12359).
+Source: Raft paper 5.2 and 5.4.1; dissertation 3.10 (transfer), 4.2.3 (stickiness), 6.2
+(check-quorum), 9.6 (pre-vote); raft-rs for priorities and for the commit index in votes. Without
+the commit index in vote messages, a cluster of two servers can deadlock after one server is removed
+(etcd issue 12359).
 """
 
 from __future__ import annotations
@@ -83,9 +84,8 @@ class Elections:
         candidate that this server does not vote for. This behaviour matches etcd. In the paper, the
         timer keeps running unless the server grants its vote. Restarting the timer gives the new
         term's candidate time to win, and makes candidates that split the last vote choose new
-        timeouts. With `Config.pre_vote`, a candidate cannot postpone this server's campaign for
-        long by causing timer restarts, because each restart requires a new term and a successful
-        pre-vote.
+        timeouts. Each restart also postpones this server's own campaign. `Config.pre_vote` limits
+        that delay, because a candidate must then win a pre-vote before it starts a new term.
         """
         core = self._core
         if core.role is LEADER:

@@ -40,7 +40,7 @@ class Following:
     # --- entries
 
     def on_append(self, message: AppendEntries) -> None:  # noqa: C901  # hot path: not split up
-        """Append new entries, replace conflicting entries, and acknowledge them."""
+        """Append and acknowledge the leader's entries, replacing any conflicting local entries."""
         core, entries = self._core, message.entries
         count = len(entries.payloads)
         if count and not self._is_sound(message):
@@ -140,8 +140,9 @@ class Following:
     def _on_mismatch(self, message: AppendEntries) -> None:
         """Handle an `AppendEntries` that failed the consistency check.
 
-        A message that arrived out of order is buffered. Any other message is rejected, and the
-        response contains the index at which the leader should probe next.
+        A message that arrived out of order is buffered if `EarlyMessages.keep` accepts the message.
+        Any other message is rejected, and the response contains the index at which the leader
+        should probe next.
         """
         core = self._core
         if self._comes_early(message):
