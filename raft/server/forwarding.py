@@ -148,7 +148,7 @@ class Forwarding:
         return next(iter(self.batches.values())).due if self.batches else None
 
     def handle_timeout(self) -> None:
-        """Report each forwarded batch whose `Config.forward_timeout` has elapsed as expired."""
+        """Report `Outcome.EXPIRED` for each batch whose `Config.forward_timeout` has elapsed."""
         while self.batches:
             number, batch = next(iter(self.batches.items()))
             if batch.due > self._core.now:

@@ -39,11 +39,11 @@ class Leader:
         durability: Tracks how much of the local log is durable.
         applying: Advances the commit index and delivers committed entries to the application.
         transfer: Tracks a pending leadership transfer.
-        step_down: Called with the cause to make this server a follower.
+        step_down: A callback that makes this server a follower. Its argument is the `Cause`.
         confirmed: Called with the latest round of heartbeats that a quorum acknowledged.
 
     Attributes:
-        first_index: Index of the empty entry that begins the term.
+        first_index: Index of the no-op entry that begins the term.
         replication: Replicates the log to the followers.
         rounds: Tracks which rounds of heartbeats a quorum has acknowledged, and the leader lease
             that results from them.
@@ -106,7 +106,7 @@ class Leader:
         return first
 
     def _check_room(self, count: int, size: int) -> None:
-        """Raise `ProposalDropped` unless `count` more entries of `size` bytes can be accepted.
+        """Raise `ProposalDropped` unless `count` more entries, `size` bytes in total, can be added.
 
         Entries are not accepted during a leadership transfer, or if the unapplied entries would
         exceed `Config.uncommitted_entries_max` or `Config.uncommitted_size_max`.
@@ -137,7 +137,7 @@ class Leader:
             raise ProposalDropped(Drop.TRANSFERRING, self._transfer.to)
 
     def _appended(self, size: int) -> None:
-        """Schedule the disk write and the replication of newly appended entries of `size` bytes."""
+        """Schedule the disk write and the replication of `size` bytes of newly appended entries."""
         self._backlog_size += size
         self._backlog.append((self._core.log.last_index, size))
         self._durability.changed(size)
@@ -216,7 +216,9 @@ class Leader:
         self._step_down(Cause.REMOVED)
 
     def _ask_to_take_over(self, heirs: list[Progress]) -> None:
-        """Ask the follower in `heirs` that was sent the most entries to campaign immediately.
+        """Ask one of the followers in `heirs` to campaign immediately.
+
+        The leader chooses the follower to which it has sent the most entries.
 
         The follower is first sent its remaining entries, as far as flow control allows, because the
         other servers vote only for a candidate whose log is at least as up to date as theirs.

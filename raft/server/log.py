@@ -39,7 +39,7 @@ class Log:
         base_term: Term of the entry at `base_index`; 0 if nothing was compacted.
         last_index: Index of the last entry; `base_index` if there is none.
         last_term: Term of the entry at `last_index`.
-        last_mark: Index of the last empty entry or configuration entry; 0 if there is none in
+        last_mark: Index of the last no-op entry or configuration entry; 0 if there is none in
             memory.
     """
 
@@ -118,9 +118,9 @@ class Log:
         return last - bisect_right(list(sizes), size_max)
 
     def marks(self, first: int, last: int) -> tuple[Mark, ...]:
-        """Return the empty entries and configuration entries at indexes `first` to `last`.
+        """Return the no-op entries and configuration entries at indexes `first` to `last`.
 
-        Each item is (index, configuration); the configuration is None for an empty entry.
+        Each item is (index, configuration); the configuration is None for a no-op entry.
         """
         return slice_marks(self._marks, first, last) if first <= self.last_mark else ()
 
@@ -155,7 +155,7 @@ class Log:
     ) -> int:
         """Append a configuration entry with the payload `context`, and return the entry's index.
 
-        If `configuration` is None, an empty (no-op) entry is appended instead.
+        If `configuration` is None, a no-op entry is appended instead.
         """
         index = self._grow(term, (context,))
         self._marks.append((index, configuration))

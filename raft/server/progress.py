@@ -52,7 +52,7 @@ class Progress:
             waiting to be sent.
         is_witness: Whether the follower is a witness, which receives no payloads.
         ends: The index of the last entry in each unacknowledged `AppendEntries`, in the order sent.
-            Messages without entries are not listed.
+            Used only in the REPLICATE state. Messages without entries are not listed.
         inflight_size: Total size of the entries in the unacknowledged messages, in bytes.
         queued: Whether `intent` is in the output queue.
         gone: Whether this server is no longer the leader, or the follower was removed from the

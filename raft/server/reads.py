@@ -18,11 +18,11 @@ three voters, a follower's read therefore takes two messages instead of six.
 A read is retried when the leader changes or a response may have been lost, so it fails only by
 timing out.
 
-Source: Raft dissertation 6.4; etcd-io/raft read_only.go. This module deviates from etcd in three
-ways. The leader numbers the rounds, so that a response to an earlier request cannot confirm a later
-request (etcd issue 20418). Even the leader of a single-server cluster commits an entry of its own
-term before it serves a read. A follower's request may need no heartbeat round, whereas etcd always
-starts one.
+Source: Raft dissertation 6.4; etcd-io/raft read_only.go. This module deviates from etcd 3.4 in
+three ways. The leader numbers the rounds, so that a response to an earlier request cannot confirm a
+later request (etcd issue 20418). Even the leader of a single-server cluster commits an entry of its
+own term before it serves a read. A follower's request counts towards the quorum that confirms the
+leadership.
 """
 
 from __future__ import annotations
