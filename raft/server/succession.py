@@ -3,7 +3,7 @@
 At every heartbeat, the leader checks whether its disk has stalled, and whether a follower has a
 higher election priority.
 
-Source: sofa-jraft and TiKV for transfers by priority.
+Source: sofa-jraft and TiKV for election priorities.
 """
 
 from __future__ import annotations
@@ -42,10 +42,10 @@ class DiskWatch:
     def has_stalled(self) -> bool:
         """Return whether the leader's disk has stalled.
 
-        The disk has stalled if it lacks committed entries and has finished no write for
-        `Config.disk_timeout` seconds. While a snapshot from `compact` is being written, the timeout
-        is extended by the time needed to write that snapshot at `SNAPSHOT_RATE_MIN` bytes per
-        second.
+        The disk has stalled if some committed entries are not yet durable and no write has finished
+        for `Config.disk_limit` seconds. While a snapshot from `compact` is being written, the
+        timeout is extended by the time needed to write that snapshot at `SNAPSHOT_RATE_MIN` bytes
+        per second.
         """
         core, durability = self._core, self._durability
         if durability.index >= core.commit:

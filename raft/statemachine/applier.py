@@ -31,8 +31,8 @@ class Application(Protocol):
       replace `snapshot` and `restore` for a state that is larger than memory. Such a state also
       needs a `raft.wal.StreamingStorage`; otherwise the chunks are joined in memory.
       `restore_chunks` may receive the bytes split differently than `snapshot_chunks` yielded them.
-      If the snapshot is damaged, the iterator `chunks` raises an exception before yielding its last
-      chunk.
+      If the file of a streamed snapshot is damaged, the iterator `chunks` raises an exception
+      before yielding its last chunk.
     """
 
     def apply(self, index: int, command: bytes, /) -> bytes | None:
@@ -59,7 +59,7 @@ class ChunkedApplication(Protocol):
 
 
 class Applier(SessionState):
-    """Calls an application for each task, and executes a retried command only once.
+    """Calls an application for each task, and executes a retried command at most once.
 
     An applier shares no state with its `ReplicatedStateMachine`, so the applier may run on another
     thread. An applier can also be used wherever a `raft.testing.Application` is expected.

@@ -18,7 +18,7 @@ class InlineStateMachine(ReplicatedStateMachine):
 
     Use this class if applying commands and taking or restoring snapshots take much less time than
     an election timeout. `poll` calls the application, so `poll` propagates the application's
-    exceptions and can change the result of `next_timeout`.
+    exceptions. A finished task can start a timer, so call `next_timeout` after `poll`.
 
     Args:
         application: The application; see `Application`.

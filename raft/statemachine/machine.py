@@ -73,14 +73,15 @@ _WITNESS: Final = "a witness has no application state: send the request to anoth
 
 
 class ReplicatedStateMachine:
-    """One server of a replicated service, with the same sans-I/O interface as `Raft`.
+    """One server of a replicated service. Like `Raft`, this class performs no I/O.
 
     The driver, which is the code that performs the I/O, takes outputs from `poll`. The driver sends
     each `SendMessage`. The driver writes each `Persist` to disk, and calls `persisted` once the
     write is durable. The driver also runs the `Task` outputs in order, and calls `finished` after
-    each task. Every accepted request ends with one `RequestCompleted` or `RequestFailed`. `poll`
-    also returns the events of `Raft`, which the driver may ignore. If snapshots are streamed, the
-    driver must respond to each `SnapshotChunkRequested` by calling `snapshot_chunk_read`.
+    each task. Every call that returns a request number leads to one `RequestCompleted` or
+    `RequestFailed`. `poll` also returns the events of `Raft`, which the driver may ignore. If
+    snapshots are streamed, the driver must respond to each `SnapshotChunkRequested` by calling
+    `snapshot_chunk_read`.
 
     Args:
         id: The server's id. A server that lost its disk must use a new id.
@@ -98,8 +99,8 @@ class ReplicatedStateMachine:
             arguments.
 
     Attributes:
-        raft: The server's `Raft`, for queries such as `leader` and `status()`. Never call its
-            `poll`, `propose`, `forward`, `read` or `compact`.
+        raft: The server's `Raft`, from which you can read state such as `leader` and `status()`.
+            Never call its `poll`, `propose`, `forward`, `read` or `compact`.
         settings: The snapshot policy, timeouts and limits.
         now: The largest `now` argument that has been passed to any method, in seconds.
     """
@@ -375,7 +376,8 @@ class ReplicatedStateMachine:
 
         Raises:
             ProposalDropped: This server is not the leader (`NotLeader`), or cannot accept the
-                proposal, for example because it is too large or too many entries are waiting.
+                proposal. For example, the proposal is too large, or too many entries are waiting to
+                be committed or applied.
         """
         _check_bytes(request, "request")
         now = self._clock(now)
@@ -393,7 +395,8 @@ class ReplicatedStateMachine:
 
         Raises:
             ProposalDropped: This server is not the leader (`NotLeader`), or cannot accept the
-                proposal, for example because it is too large or too many entries are waiting.
+                proposal. For example, the proposal is too large, or too many entries are waiting to
+                be committed or applied.
         """
         _check_bytes(command, "command")
         now = self._clock(now)
@@ -468,7 +471,7 @@ class ReplicatedStateMachine:
         self._follow_leader()
 
     def step_down(self, now: float) -> None:
-        """Give up leadership, and ask the most up-to-date follower to take over."""
+        """Give up leadership, and ask a follower to take over; see `Raft.step_down`."""
         self.raft.step_down(self._clock(now))
         self._follow_leader()
 
