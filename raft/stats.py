@@ -16,7 +16,7 @@ class Stats:
         proposed: Commands that this server appended to the log as leader.
         appends_rejected: `AppendEntries` messages that failed this server's consistency check.
         truncated: Entries removed because they conflicted with a leader's log.
-        snapshots_sent: Snapshot transfers to followers that were started.
+        snapshots_sent: Snapshot transfers that this server started as leader.
         snapshots_installed: Snapshots received and installed.
         reads: Linearizable read requests that succeeded.
         reads_failed: Linearizable read requests that failed.

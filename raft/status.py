@@ -27,9 +27,9 @@ class PeerStatus:
         state: The replication state: probe, replicate or snapshot.
         inflight: Number of unacknowledged messages with entries.
         inflight_size: Total size of the entries in the unacknowledged messages, in bytes.
-        silent_for: Seconds since the member's last response. The count also starts from 0 when the
-            leader begins to track the member, and when a quiescent leader wakes, unless the member
-            was reported as unreachable.
+        silent_for: Seconds since the member's last response. The count starts from 0 when the
+            leader begins to track the member. When a quiescent leader wakes, the count restarts for
+            each member that was not reported as unreachable.
         is_learner: Whether the member is a learner.
         waiting_for: Why replication to the member is paused; "" if it is not paused.
         regressed: Whether the member has lost log entries that it had acknowledged, and therefore

@@ -49,7 +49,8 @@ class Query:
 class TakeSnapshot:
     """Serialize the application's state.
 
-    The task's result is the serialized state, or None to skip this snapshot.
+    The task's result is the serialized state, or None to skip this snapshot. For a streamed
+    snapshot, the result is the `SnapshotFile` that holds the state.
 
     The state must be captured before the next task runs. Unlike `Apply` and `Restore`, this task
     may be reported to `finished` out of order, so serialization may continue in the background.

@@ -30,7 +30,7 @@ def _flag(_: object, attribute: Attribute[Any], value: object) -> None:
 class Settings:
     """Snapshot policy, timeouts and limits. Durations are in seconds, and sizes are in bytes.
 
-    Servers of one cluster may use different settings.
+    Servers of one cluster may use different settings, but should agree on `forwarding`.
 
     Attributes:
         snapshot_entries: Take a snapshot once this many entries have been applied since the last

@@ -21,9 +21,10 @@ attributes of `Cluster` are:
 custom client operation as `use=`. With `raft.testing.strategies`, Hypothesis chooses the steps and
 shrinks a failing scenario. `raft.testing.tracing` writes a trace of a simulation run.
 
-To test a custom storage implementation, run the conformance checks in `STORAGE_CHECKS`, and test
-crash recovery with `check_crashes` and `SimulatedDisk`. `raft.wal.WalStorage` (also exported here
-as `WalDriver`) passes both kinds of check.
+To test a custom storage implementation, run the conformance checks in `STORAGE_CHECKS`. If the
+storage is built on `raft.wal.Files`, also test crash recovery with `check_crashes` and
+`SimulatedDisk`. `raft.wal.WalStorage` (also exported here as `WalDriver`) passes both kinds of
+check.
 
 >>> cluster = Cluster(seed=1)
 >>> names = cluster.start(3)

@@ -93,12 +93,15 @@ class Chaos:
             theme: A key of `raft.testing.mixes.THEMES`, which determines the kinds of step that are
                 most frequent. None selects a random theme.
             make: Creates one server's state machine. If the state machine lacks an optional input
-                method of `Raft`, the run skips the steps that would call that method.
+                method of `Raft`, the run skips the steps that would call that method. Unless `use`
+                is given, the state machine must have `propose_many` and `forward`.
             view: Returns the `Raft` inside a custom state machine.
             application: Creates the application of each server.
             use: A client operation to run instead of random proposals. The operation is called with
                 the cluster, the name of a running server, and a `Random`. If the operation raises a
-                `RaftError`, the error is logged as the step's result and the run continues.
+                `RaftError`, the error is logged as the step's result and the run continues. After
+                the faults are healed, the operation is called once more, at the leader. An error in
+                that last call fails the run.
             on_output: Called with the server's name and each output, as in `Cluster`.
             tell: Whether to include the servers' outputs in the run's log, `told`.
         """
@@ -497,7 +500,7 @@ class Chaos:
         return True
 
     def _check_liveness(self) -> None:
-        """Check that the healed cluster makes progress, and that every request has an outcome."""
+        """Check that the healed cluster commits, and finishes all reads and forwarded proposals."""
         cluster, config = self.cluster, self.mix.config
         # A real driver calls `wake` when a broken connection is re-established.
         for name in cluster.machines:
