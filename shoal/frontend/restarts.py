@@ -32,13 +32,13 @@ async def serve(make: Callable[[], ServerT], on_started: Callable[[ServerT], Non
         ShoalError: The first start fails, or the server fails for a reason other than a full disk.
             A failed restart is retried, unless the cause is a broken disk.
     """
-    is_waiting = False
+    is_waiting, last_failure = False, ""
     while True:
         try:
             async with make() as server:
                 if is_waiting:
                     LOGGER.warning("disk space is available again, and the server has restarted")
-                is_waiting = False
+                is_waiting, last_failure = False, ""
                 on_started(server)
                 try:
                     await server.serve_forever()
@@ -49,5 +49,7 @@ async def serve(make: Callable[[], ServerT], on_started: Callable[[ServerT], Non
         except ShoalError as error:
             if not is_waiting or core.is_disk_broken(error):
                 raise
-            LOGGER.debug("waiting for free disk space: %s", error)
+            level = core.restart_log_level(error, last_failure)
+            LOGGER.log(level, "the server cannot restart yet: %s", error)
+            last_failure = str(error)
         await asyncio.sleep(core.ROOM_INTERVAL)

@@ -83,6 +83,12 @@ _PORT_ERRORS = {errno.EADDRINUSE, errno.EACCES}
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
 ROOM_INTERVAL = 2.0
 
+#: The `errno` values of a failed start that do not indicate a disk fault: the listening address is
+#: unavailable, or the process is short of file descriptors or memory.
+_TEMPORARY_ERRORS = frozenset(
+    {errno.EADDRINUSE, errno.EADDRNOTAVAIL, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
+)
+
 #: The types of state machine output that belong to `StoreServer`. The gossip driver may also poll
 #: such an output, for example after a timer has fired, and the output is then passed on to
 #: `StoreServer`.
@@ -428,7 +434,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         Until the restart, calls raise `NotRunning` with the disk error. The attempts end if a start
         fails with an error for which `is_disk_broken` returns True.
         """
-        reason = self._ended
+        reason, last_failure = self._ended, ""
         assert self._freeing is not None
         await asyncio.shield(self._freeing)  # `close` cancels this task, and then awaits `_freeing`
         while True:
@@ -442,7 +448,9 @@ class NodeCore(CoordinationAPI, MemberCore):
                     self._ended = None
                     self._end(NotRunning(f"the disk failed: {error}"))
                     return
-                LOGGER.debug("%s: the server cannot restart yet: %s", self.name, error)
+                level = restart_log_level(error, last_failure)
+                LOGGER.log(level, "%s: the server cannot restart yet: %s", self.name, error)
+                last_failure = str(error)
                 self._ended = reason
             else:
                 LOGGER.warning(
@@ -528,8 +536,24 @@ def is_disk_full(error: BaseException) -> bool:
 
 
 def is_disk_broken(error: BaseException) -> bool:
-    """Return whether an `OSError` or a `RaftError`, other than a full disk, caused `error`."""
-    return isinstance(error.__cause__, (OSError, RaftError)) and not is_disk_full(error)
+    """Return whether the cause of `error` is a disk fault that another start would not cure.
+
+    Every `RaftError` and `OSError` counts as a disk fault, except for a full disk, an unavailable
+    or unresolvable address, and a shortage of file descriptors or memory.
+    """
+    cause = error.__cause__
+    if isinstance(cause, OSError) and not isinstance(cause, socket.gaierror):
+        return cause.errno not in FULL | _TEMPORARY_ERRORS
+    return isinstance(cause, RaftError)
+
+
+def restart_log_level(error: BaseException, last_failure: str) -> int:
+    """Return the log level for a failed restart, given the message of the previous failure.
+
+    A new cause is a warning. A full disk was already logged when the server stopped.
+    """
+    is_known = is_disk_full(error) or str(error) == last_failure
+    return logging.DEBUG if is_known else logging.WARNING
 
 
 def _close_log(opening: Future[tuple[LogDirectory, BootstrapFile]]) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import socket
 import struct
 from contextlib import closing, suppress
 
@@ -210,3 +211,56 @@ def test_a_disk_that_fails_at_start_is_reported_with_the_file_and_the_remedy(tmp
 
     with pytest.raises(shoal.CannotStart, match=r"00000001\.wal.*Replace the disk"):
         play(node("n1", tmp_path).start)
+
+
+async def logged(caplog, text):
+    while text not in caplog.text:  # noqa: ASYNC110 - a log has no event to await
+        await asyncio.sleep(0.005)
+
+
+@pytest.mark.slow
+def test_a_restart_after_a_full_disk_waits_for_a_port_that_is_in_use(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.02)
+
+    async def story():
+        core = node("n1", tmp_path).core
+        await core.start()
+        with socket.create_server(("127.0.0.1", 0)) as other:
+            core._store_port = other.getsockname()[1]
+            core._disk_failed(OSError(errno.ENOSPC, "full"))
+            await logged(caplog, "already in use")
+            assert "the server cannot restart yet" in caplog.text
+        await logged(caplog, "the server has restarted")
+        await core.put("key", b"")
+        await core.close()
+
+    play(story)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("make", [etcd, zookeeper])
+def test_a_frontend_restart_waits_for_a_port_that_is_in_use(tmp_path, monkeypatch, caplog, make):
+    monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.02)
+    attempts = []
+
+    def in_use(*_, **__):
+        attempts.append(None)
+        raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
+
+    async def story():
+        started = asyncio.Queue()
+        serving = asyncio.create_task(serve(lambda: make(tmp_path), started.put_nowait))
+        server = await started.get()
+        with monkeypatch.context() as taken:
+            taken.setattr("shoal.node.core.tcp_listener", in_use)
+            with monkeypatch.context() as full:
+                await break_disk(server, full, errno.ENOSPC)
+            while len(attempts) < 3:
+                assert not serving.done()
+                await asyncio.sleep(0.005)
+        await started.get()
+        serving.cancel()
+        await asyncio.wait([serving])
+
+    asyncio.run(asyncio.wait_for(story(), 30))
+    assert caplog.text.count("the server cannot restart yet") == 1
