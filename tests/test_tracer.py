@@ -125,3 +125,26 @@ def test_fields_are_converted_to_json_types(package: str) -> None:
 
 def test_an_encrypted_packet_is_a_packet() -> None:
     assert memberlist.testing.tracing.packet(b"\xfe1234")["type"] == "Packet"
+
+
+def test_messages_to_named_members_are_traced_with_their_types() -> None:
+    cluster, records = Membership(seed=1, by_name=True), []
+    cluster.start(2)
+    memberlist.testing.tracing.trace(cluster, records.append)
+    cluster.join("n1", "n2")
+    cluster.run(3.0)
+
+    assert "SendMessage" not in {each["type"] for each in records if each["kind"] == "event"}
+    types = {each["type"] for each in records if each["kind"] == "message"}
+    assert types >= {"Ping", "Ack", "StreamRequest", "StreamResponse"}
+    assert "Packet" not in types
+
+
+def test_a_message_in_an_unknown_format_is_traced_as_a_packet() -> None:
+    cluster, records = Membership(seed=1, by_name=True), []
+    cluster.start(2)
+    memberlist.testing.tracing.trace(cluster, records.append)
+
+    cluster.send("n1", "n2", "receive_message", (b"\xff",))
+
+    assert records[-1]["type"] == "Packet"

@@ -12,14 +12,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
+from memberlist.errors import DecodeError
 from memberlist.outputs import SendDatagram
 from memberlist.testing.cluster import Cluster
 from memberlist.testing.describe import describe
 from memberlist.testing.tracer import Record, Tracer
+from memberlist.wire.envelope import PACKET, REQUEST, decode_envelope
 
 #: The class names of the outputs that are I/O requests, for which no `event` record is written.
-EFFECTS = ("SendDatagram", "OpenStream", "SendStream", "CloseStream")
+EFFECTS = ("SendDatagram", "OpenStream", "SendStream", "CloseStream", "SendMessage")
 
 
 def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
@@ -27,20 +30,29 @@ def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
 
     A `state` record contains the member's `incarnation` and its local `health` score (higher is
     less healthy). In the record of a packet, `type` is the type of the packet's first message, and
-    `parts` describes each message.
+    `parts` describes each message. With `by_name=True`, a chunk of a stream also has a record,
+    whose `type` is "StreamRequest" or "StreamResponse".
     """
 
     def state(name: str) -> Record:
         machine = cluster.view(cluster.machine(name))
         return {"incarnation": machine.incarnation, "health": machine.health}
 
-    return Tracer(
-        cluster,
-        write,
-        message=lambda _, args: packet(args[0]),
-        state=state,
-        effects=EFFECTS,
-    )
+    return Tracer(cluster, write, message=_message, state=state, effects=EFFECTS)
+
+
+def _message(method: str, args: tuple[Any, ...]) -> Record:
+    """Return the trace fields for a datagram, or for the data of a `SendMessage`."""
+    if method != "receive_message":
+        return packet(args[0])
+    try:
+        kind, _, body = decode_envelope(args[0])
+    except DecodeError:  # A custom state machine may use another format.
+        return packet(args[0])
+    if kind == PACKET:
+        return packet(body)
+    name = "StreamRequest" if kind == REQUEST else "StreamResponse"
+    return {"type": name, "parts": [f"{name} {len(body)} bytes"]}
 
 
 def packet(data: bytes) -> Record:

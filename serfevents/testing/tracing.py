@@ -20,6 +20,8 @@ from serfevents.testing.tracer import Record, Tracer
 from serfevents.wire.messages import MessageType
 
 #: The names of the output classes that the tracer treats as I/O requests, not as events.
+#: The effects `Reconnect` and `LeaveMembership` are traced as events, because no packet in the
+#: trace would show them.
 EFFECTS = ("Broadcast", "SendReply", "Remember", "UpdateMeta", "ChangeKeyring", "Rejoin")
 _CLOCKS = ("member_time", "event_time", "query_time")
 
