@@ -27,7 +27,7 @@ from serfevents.outputs import (
     SendReply,
     UpdateMeta,
 )
-from serfevents.records import Address, Recovered
+from serfevents.records import Address, Record, Recovered
 from serfevents.snapshots.reader import SnapshotReader
 from serfevents.snapshots.snapshot import Snapshot
 from serfevents.testing.host import Birth, Host, make_serfevents
@@ -393,11 +393,14 @@ class Cluster(Network):
         self._deaf[name] = frozenset(types)
         self._host(name).deaf = self._deaf[name]
 
-    def fire(self, name: str, event: str, payload: bytes, *, coalesce: bool = True) -> int:
+    def fire(self, name: str, event: str, payload: bytes, *, coalesce: bool = True) -> int | None:
         """Send a user event from member `name`, and return the event's Lamport time.
 
-        The event is recorded in `fired`, so that `check_delivery` can verify its delivery.
+        The event is recorded in `fired`, so that `check_delivery` can verify its delivery. A paused
+        member sends the event when it resumes, and the result is None.
         """
+        if self._deferred(name, partial(self.fire, name, event, payload, coalesce=coalesce)):
+            return None
         before = self._event_time(name)
         ltime: int = self.call(name, "fire", event, payload, coalesce=coalesce)
         self.fired.append((self.now, name, (ltime, event, payload)))
@@ -405,14 +408,16 @@ class Cluster(Network):
             self.invariants.fired(name, ltime, before)
         return ltime
 
-    def ask(self, name: str, query: str, payload: bytes, **options: Any) -> int:
+    def ask(self, name: str, query: str, payload: bytes, **options: Any) -> int | None:
         """Send a query from the member `name`, and return the query's number.
 
         If checks are enabled, the simulation later verifies that the query finishes by its
-        deadline.
+        deadline. A paused member sends the query when it resumes, and the result is None.
 
         The options are the same as for `SerfEvents.query`.
         """
+        if self._deferred(name, partial(self.ask, name, query, payload, **options)):
+            return None
         timeout = options.get("timeout") or self.machine(name).default_query_timeout
         number: int = self.call(name, "query", query, payload, **options)
         if self.invariants is not None:
@@ -487,7 +492,7 @@ class Cluster(Network):
             case SendReply(to, _, payload):
                 self._send(name, self._names.get(to, ""), (payload,))
             case Remember(record):
-                self._remember(name, self._snapshots[name].append(record))
+                self._remember(name, record)
             case UpdateMeta():
                 self.notify(Report.UPDATED, name)
             case ChangeKeyring():
@@ -515,9 +520,11 @@ class Cluster(Network):
         if self.on_event is not None:
             self.on_event(name, event)
 
-    def _remember(self, name: str, line: bytes) -> None:
+    def _remember(self, name: str, record: Record) -> None:
         file, snapshot = self.files[name], self._snapshots[name]
-        file += line
+        if not self._host(name).machine.is_leaving:  # The member may have rejoined after a leave.
+            snapshot.resume()
+        file += snapshot.append(record)
         if snapshot.is_large:
             file[:] = snapshot.compacted()
             snapshot.replaced()
@@ -645,6 +652,10 @@ class Cluster(Network):
     def _host(self, name: str) -> Host:
         host: Host = self.machines[name]
         return host
+
+    def _deferred(self, name: str, action: Callable[[], object]) -> bool:
+        """Return whether member `name` is paused; if so, call `action` when the member resumes."""
+        return self.held(name, lambda: name in self.machines and action())
 
     def _event_time(self, name: str) -> int:
         return int(self.machine(name).statistics()["event_time"])

@@ -561,3 +561,43 @@ def test_calls_to_a_crashed_member_or_an_unknown_input_are_rejected() -> None:
 def test_a_call_that_would_silently_do_nothing_raises(use: Any, named: str) -> None:
     with pytest.raises((TypeError, ValueError, AttributeError), match=named):
         use(cluster())
+
+
+def test_a_paused_member_fires_its_event_when_it_resumes() -> None:
+    made = cluster()
+    made.pause("n1")
+
+    assert made.fire("n1", "deploy", b"v1") is None
+    made.run(1.0)
+    assert made.fired == []
+    made.resume("n1")
+    made.run(2.0)
+
+    assert made.fired == [(1.0, "n1", (1, "deploy", b"v1"))]
+    assert told(made, "n2") == ["deploy"]
+
+
+def test_a_paused_member_sends_its_query_when_it_resumes() -> None:
+    made = cluster()
+    made.pause("n1")
+
+    assert made.ask("n1", "load", b"", timeout=1.0) is None
+    made.run(2.0)
+    made.resume("n1")
+    made.run(2.0)
+
+    assert len(made.events(QueryFinished, at="n1")) == 1
+
+
+def test_the_snapshot_records_members_again_after_a_rejoin() -> None:
+    made = cluster()
+    made.call("n1", "leave")
+    assert made.run_until(lambda: made.events(Left, at="n1") != [], 30.0)
+    made.call("n1", "rejoin")
+    made.join("n1", "n2")
+    made.run(2.0)
+
+    made.restart("n1")
+    made.run(2.0)
+
+    assert made.beliefs("n1") == dict.fromkeys(("n1", "n2", "n3"), "alive")
