@@ -385,7 +385,11 @@ class SerfEvents:
     def merge(
         self, state: bytes, now: float, *, join: bool, source: str | Address | None = None
     ) -> None:
-        """Merge a peer's push/pull state; `join` is true if the exchange was part of a join."""
+        """Merge a peer's push/pull state; `join` is true if the exchange was part of a join.
+
+        Member statuses and user events have separate Lamport clocks, and are validated separately.
+        If the statuses are rejected with `ltime-too-far`, the valid events are still merged.
+        """
         check_bytes(state, "state")
         self._advance(now)
         if self._over:

@@ -623,3 +623,13 @@ def test_a_hostile_state_does_not_make_future_events_too_old() -> None:
 
     assert len(only(drain(a), UserEventReceived)) == 1
     assert Config().event_buffer == 512
+
+
+def test_events_are_merged_even_if_the_member_clock_of_the_state_is_rejected() -> None:
+    a = machine("a", ltime_jump_max=10)
+    drain(a)
+
+    merges(a, PushPull(ltime=2**60, event_ltime=2, events=(event("x", 1),)))
+
+    rejected, delivered = drain(a)
+    assert (rejected.reason, delivered.name) == ("ltime-too-far", "x")
