@@ -565,7 +565,7 @@ class Membership:
         accuser = accuser or (f"{source[0]}:{source[1]}" if source else "")
         self._core.emit(AccusationRefuted(accuser, claim, incarnation))
         reached = self._core.stats.packets_received + self._core.stats.streams_accepted
-        if reached == self._reached and claim != "alive":
+        if source is None and reached == self._reached and claim != "alive":
             self._core.emit(AddressUnreachable(own.address, accuser))
         self._reached = reached
         if source is not None:

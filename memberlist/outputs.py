@@ -369,11 +369,10 @@ class DatagramsBlocked:
 class AddressUnreachable:
     """A peer considers this member suspect or dead, and nothing reaches its advertised address.
 
-    This event follows the `AccusationRefuted` for a suspect or dead claim if no packet and no
-    inbound stream has arrived since the previous refutation, or since the start if there was none.
-    In that case, the suspect or dead claim can only have arrived on a stream that this member
-    opened. If the advertised address is wrong, call `Memberlist.update_address`. A firewall or a
-    missing port mapping causes the same event.
+    This event follows the `AccusationRefuted` for a suspect or dead claim that arrived in a
+    push/pull, if no packet and no inbound stream has arrived since the previous refutation, or
+    since the start if there was none. If the advertised address is wrong, call
+    `Memberlist.update_address`. A firewall or a missing port mapping causes the same event.
 
     Attributes:
         address: This member's advertised address.

@@ -22,6 +22,7 @@ from memberlist.wire.messages import Dead
 from tests.memberlist.vocabulary import (
     address,
     alive,
+    deliver,
     drain,
     hears,
     machine,
@@ -226,3 +227,13 @@ def test_a_seed_reports_that_it_is_full() -> None:
 
     outcomes = [event.seeds[0].reason for event in cluster.events(JoinFinished)]
     assert sorted(outcomes) == ["", "too many streams at once, try again"]
+
+
+def test_two_claims_in_one_packet_do_not_report_the_address_as_unreachable() -> None:
+    a = machine("a", knows="bc")
+
+    deliver(a, Dead(1, "a", "b"), Dead(2, "a", "c"), now=0.0)
+
+    outputs = drain(a)
+    assert len(of(AccusationRefuted, outputs)) == 2
+    assert of(AddressUnreachable, outputs) == []
