@@ -25,11 +25,11 @@ _Check = Callable[[Any, "Attribute[Any]", Any], None]
 
 def _number(low: float, high: float, *, kind: type = float) -> _Check:
     """Return a validator for a finite number of type `kind` within [low, high]."""
+    allowed, expected = ((int,), "an integer") if kind is int else ((int, float), "a number")
 
     def check(_: object, attribute: Attribute[Any], value: object) -> None:
-        allowed = (int,) if kind is int else (int, float)
         if isinstance(value, bool) or not isinstance(value, allowed):
-            raise TypeError(f"{attribute.name} must be a number, not {value!r}")
+            raise TypeError(f"{attribute.name} must be {expected}, not {value!r}")
         assert isinstance(value, (int, float))
         if not (math.isfinite(value) and low <= value <= high):
             raise ValueError(f"{attribute.name} must be within [{low}, {high}], not {value!r}")

@@ -109,13 +109,14 @@ def test_no_number_may_be_negative_or_not_finite(knob: str, value: float) -> Non
 @pytest.mark.parametrize("knob", NUMBERS)
 @pytest.mark.parametrize("value", ["1", None, True])
 def test_a_non_numeric_setting_is_rejected(knob: str, value: object) -> None:
-    with pytest.raises(TypeError, match=f"^{knob} must be a number"):
+    expected = "an integer" if knob in COUNTS else "a number"
+    with pytest.raises(TypeError, match=f"^{knob} must be {expected}"):
         make(**{knob: value})
 
 
 @pytest.mark.parametrize("knob", COUNTS)
 def test_counts_are_whole(knob: str) -> None:
-    with pytest.raises(TypeError, match=f"^{knob} must be a number, not 1.5"):
+    with pytest.raises(TypeError, match=f"^{knob} must be an integer, not 1.5"):
         make(**{knob: 1.5})
 
 

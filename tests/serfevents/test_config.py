@@ -52,3 +52,8 @@ def test_every_knob_is_described() -> None:
     text = inspect.getdoc(Config) or ""
     for each in attrs.fields(Config):
         assert f"\n    {each.name}: " in text, each.name
+
+
+def test_an_integer_setting_asks_for_an_integer() -> None:
+    with pytest.raises(TypeError, match=r"^event_buffer must be an integer, not 1\.5"):
+        Config(event_buffer=1.5)
