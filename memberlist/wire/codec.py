@@ -150,8 +150,8 @@ def encode_alive(node: Node) -> bytes:
     """Encode `node` as an alive message, regardless of its state; cache it in `node.wire`.
 
     Raises:
-        ValueError: The incarnation or the port is negative or exceeds 64 bits, or `node.versions`
-            is neither empty nor six bytes long.
+        ValueError: The incarnation does not fit in 32 unsigned bits, the port does not fit in 16,
+            or `node.versions` is neither empty nor six bytes long.
     """
     wire = node.wire
     if wire is None:
@@ -297,17 +297,24 @@ def _alive(node: Node) -> bytes:
             b"\x04\x86\xa4Addr",
             encode_raw(node.ip),
             b"\xabIncarnation",
-            encode_uint(node.incarnation),
+            _bounded("incarnation", node.incarnation, U32_MAX),
             b"\xa4Meta",
             encode_raw(node.meta) if node.meta else NIL,
             b"\xa4Node",
             encode_text(node.name),
             b"\xa4Port",
-            encode_uint(node.address[1]),
+            _bounded("port", node.address[1], U16_MAX),
             b"\xa3Vsn",
             _versions(node),
         )
     )
+
+
+def _bounded(field: str, value: int, maximum: int) -> bytes:
+    """Encode an unsigned integer field; raise `ValueError` if a decoder would reject the value."""
+    if not 0 <= value <= maximum:
+        raise ValueError(f"{field} must be from 0 to {maximum}, not {value}")
+    return encode_uint(value)
 
 
 def _versions(node: Node) -> bytes:
@@ -325,7 +332,7 @@ def _accusation(prefix: bytes, incarnation: int, node: str, sender: str) -> byte
             prefix,
             encode_text(sender),
             b"\xabIncarnation",
-            encode_uint(incarnation),
+            _bounded("incarnation", incarnation, U32_MAX),
             b"\xa4Node",
             encode_text(node),
         )
@@ -339,8 +346,8 @@ def encode_node_state(node: Node) -> bytes:
     """Encode `node` as a push/pull entry, and cache the result in `node.wire_state`.
 
     Raises:
-        ValueError: The incarnation or the port is negative or exceeds 64 bits, or `node.versions`
-            is neither empty nor six bytes long.
+        ValueError: The incarnation does not fit in 32 unsigned bits, the port does not fit in 16,
+            or `node.versions` is neither empty nor six bytes long.
     """
     entry = node.wire_state
     if entry is None:
@@ -349,13 +356,13 @@ def encode_node_state(node: Node) -> bytes:
                 NODE_STATE_PREFIX,
                 encode_raw(node.ip),
                 b"\xabIncarnation",
-                encode_uint(node.incarnation),
+                _bounded("incarnation", node.incarnation, U32_MAX),
                 b"\xa4Meta",
                 encode_raw(node.meta) if node.meta else NIL,
                 b"\xa4Name",
                 encode_text(node.name),
                 b"\xa4Port",
-                encode_uint(node.address[1]),
+                _bounded("port", node.address[1], U16_MAX),
                 b"\xa5State",
                 encode_uint(node.state),
                 b"\xa3Vsn",

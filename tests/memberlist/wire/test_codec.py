@@ -584,3 +584,19 @@ def test_a_ping_read_from_the_caches_equals_the_fully_decoded_ping(data):
     decode_ping(CACHED_PINGS[0])
 
     assert outcome(read_ping) == outcome(_read_ping)
+
+
+@pytest.mark.parametrize("encode", [encode_alive, encode_node_state])
+@pytest.mark.parametrize(
+    ("port", "incarnation", "field"),
+    [(2**16, 1, "port"), (-1, 1, "port"), (1, 2**32, "incarnation"), (1, -1, "incarnation")],
+)
+def test_a_record_that_no_peer_could_decode_is_not_encoded(encode, port, incarnation, field):
+    with pytest.raises(ValueError, match=f"^{field} must be from 0 to"):
+        encode(Node("a", ("10.0.0.1", port), b"", VERSIONS, incarnation))
+
+
+@pytest.mark.parametrize("encode", [encode_suspect, encode_dead])
+def test_a_claim_with_an_incarnation_above_32_bits_is_not_encoded(encode):
+    with pytest.raises(ValueError, match=r"^incarnation must be from 0 to"):
+        encode(2**32, "a", "b")

@@ -14,7 +14,7 @@ from memberlist.wire.codec import (
     encode_node_state,
     known_node_states,
 )
-from memberlist.wire.dialect import decode_fields
+from memberlist.wire.dialect import decode_fields, encode_uint
 from memberlist.wire.entries import read_canonical_entries
 from memberlist.wire.memo import MEMO_KEY_SIZE_MAX, Memo
 from tests.strategies import mangled
@@ -79,10 +79,16 @@ def test_each_byte_of_an_entry_is_validated(rest):
 
 
 @pytest.mark.parametrize(
-    "node", [member("n" * 513), member(meta=bytes(MEMO_KEY_SIZE_MAX)), member(incarnation=2**32)]
+    "rest",
+    [
+        piece(member("n" * 513)),
+        piece(member(meta=bytes(MEMO_KEY_SIZE_MAX))),
+        piece(member()).replace(b"Incarnation\x01", b"Incarnation" + encode_uint(2**32)),
+    ],
+    ids=["name", "meta", "incarnation"],
 )
-def test_an_entry_beyond_the_limits_is_left_to_the_general_decoder(node):
-    assert read_canonical_entries([piece(node)]) == {}
+def test_an_entry_beyond_the_limits_is_left_to_the_general_decoder(rest):
+    assert read_canonical_entries([rest]) == {}
 
 
 def test_entries_share_their_records_with_gossip():
