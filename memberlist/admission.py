@@ -1,7 +1,7 @@
-"""Local rules that decide whether a member's record is accepted into the member table.
+"""Local rules that decide whether a member's record, or a whole push/pull, is accepted.
 
 The rules check the record's versions, sizes and address, the number of members, and the
-application's filter. The rules are stateless, and independent of incarnations and member states.
+application's filters. The rules are stateless, and independent of incarnations.
 """
 
 from __future__ import annotations
@@ -12,7 +12,9 @@ from collections.abc import Callable
 from memberlist.config import META_SIZE_MAX, Config
 from memberlist.dissemination import Dissemination
 from memberlist.members import MemberTable
-from memberlist.node import Node, is_valid_name
+from memberlist.node import ALIVE, Node, is_valid_name
+from memberlist.versions import verify_protocol
+from memberlist.wire.messages import PushPull
 
 
 class Admission:
@@ -24,6 +26,7 @@ class Admission:
         table: MemberTable,
         news: Dissemination,
         accept: Callable[[Node], bool],
+        accept_merge: Callable[[list[Node]], bool],
     ) -> None:
         """Initialise the admission checks from the configuration.
 
@@ -33,12 +36,15 @@ class Admission:
             news: The gossip component, which checks whether a member's name is short enough for a
                 ping to fit in a packet.
             accept: The application's filter, which returns False to reject a member.
+            accept_merge: The application's filter, which returns False to reject a join.
         """
         self._members_max = config.members_max
         self._by_name = not table.own.ip  # A member never changes its kind of transport.
         self._fits_probe = news.fits_probe
         self._short_name_max = news.short_name_max
+        self._table = table
         self._accept = accept
+        self._accept_merge = accept_merge
         networks = config.allowed_networks
         self._networks = tuple(ipaddress.ip_network(text) for text in networks or ())
         self._checks_host = self._by_name or networks is not None
@@ -68,6 +74,21 @@ class Admission:
             if len(node.name) > self._short_name_max and not self._fits_probe(node.name):
                 return "name-too-large"
         return None if self._accept(node) else "not-accepted"
+
+    def merge_refusal(self, state: PushPull, news: list[Node]) -> str | None:
+        """Return why a push/pull is rejected, or None; `news` holds its new or changed records."""
+        alive = {node.versions for node in news if node.state is ALIVE}
+        # Keep the order, because the reason names the first incompatible version.
+        everyone: dict[bytes, None] = {node.versions: None for node in news}
+        for versions, is_alive in self._table.versions.items():
+            everyone[versions] = None
+            if is_alive:
+                alive.add(versions)
+        if reason := verify_protocol(alive, everyone):
+            return reason
+        if state.join and not self._accept_merge(state.nodes):
+            return "not-accepted"
+        return None
 
     def _refusal_of_host(self, node: Node) -> str | None:
         if self._by_name:

@@ -43,7 +43,6 @@ from memberlist.outputs import (
 )
 from memberlist.suspicion import Suspicion, confirmations_expected, suspicion_timeout_min
 from memberlist.timers import Timer
-from memberlist.versions import verify_protocol
 from memberlist.wire.codec import encode_alive, encode_dead, encode_suspect
 from memberlist.wire.messages import Dead, PushPull, Suspect
 
@@ -109,8 +108,8 @@ class Membership:
         self._table = table
         self._get = table.get
         self._news = news
-        self._refusal = Admission(core.config, table, news, accept).refusal
-        self._accept_merge = accept_merge
+        admission = Admission(core.config, table, news, accept, accept_merge)
+        self._refusal, self._merge_refusal = admission.refusal, admission.merge_refusal
         self._ask = ask
         self._forgotten = forgotten
         self._running: dict[str, _Running] = {}
@@ -683,21 +682,6 @@ class Membership:
             self.dead(Dead(node.incarnation, node.name, node.name), None)
         else:
             self.suspect(Suspect(node.incarnation, node.name, self._core.name), None)
-
-    def _merge_refusal(self, state: PushPull, news: list[Node]) -> str | None:
-        """Return why a push/pull is rejected, or None; `news` holds its new or changed records."""
-        alive = {node.versions for node in news if node.state is ALIVE}
-        # Keep the order, because the reason names the first incompatible version.
-        everyone: dict[bytes, None] = {node.versions: None for node in news}
-        for versions, is_alive in self._table.versions.items():
-            everyone[versions] = None
-            if is_alive:
-                alive.add(versions)
-        if reason := verify_protocol(alive, everyone):
-            return reason
-        if state.join and not self._accept_merge(state.nodes):
-            return "not-accepted"
-        return None
 
     def check_invariants(self) -> None:
         """Assert the invariants; for tests. O(n)."""

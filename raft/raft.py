@@ -30,6 +30,7 @@ from raft.membership.changes import Change, SingleChange, check_id
 from raft.membership.configuration import Configuration
 from raft.messages import Message, TransferLeadership
 from raft.outputs import Cause, Output, Role, SendMessage, SnapshotChunkRequested
+from raft.server.forcing import complete_configuration, force_configuration
 from raft.server.server import Server
 from raft.stats import Stats
 from raft.status import Status, peer_statuses
@@ -517,7 +518,7 @@ class Raft:
             nonce = b"%d" % core.nonce if configuration.members == (core.id,) else b""
             digest = sha256(configuration.encode() + nonce).hexdigest()
             configuration = evolve(configuration, cluster_id=digest[:16])
-        self._adopt(configuration)
+        force_configuration(core, self._server.durability, configuration)
 
     def change(
         self,
@@ -640,40 +641,15 @@ class Raft:
         check_configuration(configuration)
         if not configuration.is_electable(core.id):
             raise ValueError(f"{core.id} must be a voter that is eligible to be leader")
-        configuration = self._forced(configuration)
+        configuration = complete_configuration(core, configuration)
         if core.term + 2 > TERM_MAX:  # One term for the configuration, one for the election.
             raise CampaignRefused("the term has reached its maximum: no new term can begin")
         self._core.clock(now)
         self._server.wake_if_quiescent()
         core.regressed = False
         self._server.elections.become_follower(core.term + 1, None, Cause.FORCED)
-        self._adopt(configuration)
+        force_configuration(core, self._server.durability, configuration)
         return LogId(core.term, core.log.last_index)
-
-    def _forced(self, configuration: Configuration) -> Configuration:
-        """Return `configuration` with the current cluster ID, addresses and metadata filled in."""
-        core = self._core
-        if core.cluster_id and configuration.cluster_id not in ("", core.cluster_id):
-            raise ValueError(f"the cluster ID is {core.cluster_id!r} and cannot change")
-        _, last = core.configuration_at(core.log.last_index)
-        members = configuration.members
-        addresses = {id_: last.addresses.get(id_, "") for id_ in members}
-        metadata = {id_: last.metadata.get(id_, b"") for id_ in members}
-        completed = evolve(
-            configuration,
-            addresses={**addresses, **configuration.addresses},
-            metadata={**metadata, **configuration.metadata},
-            cluster_id=core.cluster_id or configuration.cluster_id,
-        )
-        return completed if core.config.reuse_ids else completed.retiring(last)
-
-    def _adopt(self, configuration: Configuration) -> None:
-        """Append a configuration, and mark the whole local log as committed."""
-        core = self._core
-        core.log.append_mark(core.term, configuration)
-        core.commit = core.log.last_index
-        core.cluster_id = configuration.cluster_id
-        self._server.durability.changed()
 
     def reload(self, config: Config, now: float) -> None:
         """Replace the `Config` without a restart, in any role.

@@ -17,4 +17,5 @@ The modules are listed in a suggested reading order. Numbers are sections of the
   confirm those reads.
 - `forwarding`: proposals made at followers; `open_proposals`: the outcomes of a former leader's
   proposals.
+- `forcing`: configurations that take effect without consensus.
 """

@@ -1,0 +1,34 @@
+"""Configurations that take effect without consensus: at bootstrap, and after a lost quorum."""
+
+from __future__ import annotations
+
+from attrs import evolve
+
+from raft.membership.configuration import Configuration
+from raft.server.core import Core
+from raft.server.durability import Durability
+
+
+def complete_configuration(core: Core, configuration: Configuration) -> Configuration:
+    """Return `configuration` with the current cluster ID, addresses and metadata filled in."""
+    if core.cluster_id and configuration.cluster_id not in ("", core.cluster_id):
+        raise ValueError(f"the cluster ID is {core.cluster_id!r} and cannot change")
+    _, last = core.configuration_at(core.log.last_index)
+    members = configuration.members
+    addresses = {id_: last.addresses.get(id_, "") for id_ in members}
+    metadata = {id_: last.metadata.get(id_, b"") for id_ in members}
+    completed = evolve(
+        configuration,
+        addresses={**addresses, **configuration.addresses},
+        metadata={**metadata, **configuration.metadata},
+        cluster_id=core.cluster_id or configuration.cluster_id,
+    )
+    return completed if core.config.reuse_ids else completed.retiring(last)
+
+
+def force_configuration(core: Core, durability: Durability, configuration: Configuration) -> None:
+    """Append a configuration, and mark the whole local log as committed."""
+    core.log.append_mark(core.term, configuration)
+    core.commit = core.log.last_index
+    core.cluster_id = configuration.cluster_id
+    durability.changed()
