@@ -267,8 +267,9 @@ class Replication:
     def _next_entries(self, peer: Progress) -> AppendEntries | InstallSnapshot | None:
         """Return the next message for a follower in the REPLICATE (pipelining) state.
 
-        The result is None if there are no new entries or the in-flight limits are reached, unless
-        an empty `AppendEntries` is due to detect lost messages.
+        If there are no new entries or the in-flight limits are reached, the result is normally
+        None. If `peer.probe_due` is set, the result is instead an empty `AppendEntries`, which
+        detects lost messages.
         """
         log, config = self._core.log, self._core.config
         first, last = peer.next, log.last_index
@@ -451,10 +452,11 @@ class Replication:
     def _leave_state(self, peer: Progress, index: int) -> None:
         """Move a follower from the PROBE or SNAPSHOT state to REPLICATE, if the follower is ready.
 
-        A follower in PROBE is ready if `index`, which the follower has just acknowledged, is its
-        match index. A follower in SNAPSHOT is ready if the leader's log contains the entries after
-        `peer.match`, or if the follower has installed the snapshot. If the entries after the
-        installed snapshot have been compacted, the leader next sends a newer snapshot.
+        `index` is the index that the follower has just acknowledged. A follower in PROBE is ready
+        unless that acknowledgement is stale (`index` is below `peer.match`). A follower in SNAPSHOT
+        is ready if the leader's log contains the entries after `peer.match`, or if the follower has
+        installed the snapshot. If the entries after the installed snapshot have been compacted, the
+        leader next sends a newer snapshot.
         """
         base = self._core.log.base_index
         if peer.state is PROBE:

@@ -9,7 +9,8 @@ Responses from a quorum confirm leadership for the reads that began before the r
 leader a lease that is measured from the round's start.
 
 Source: Raft dissertation 6.4 and 6.4.1. As in the dissertation, a lease starts when the round
-begins. In etcd-io/raft, the lease starts when the round is acknowledged.
+begins. etcd-io/raft does not time its lease, and relies on CheckQuorum to make an isolated leader
+step down.
 """
 
 from __future__ import annotations
@@ -88,10 +89,11 @@ class Rounds:
 
     @property
     def has_lease(self) -> bool:
-        """Whether the lease is valid, so that no other leader can exist (dissertation 6.4.1).
+        """Whether the lease is valid, so that no newer leader can exist (dissertation 6.4.1).
 
-        A quorum of voters received this leader's heartbeat after the lease began. Each of those
-        voters denies votes for one election timeout after receiving the heartbeat.
+        A quorum of voters received this leader's heartbeat after the lease began. With
+        `Config.check_quorum`, which lease reads require, each of those voters denies votes for one
+        election timeout after receiving the heartbeat.
         """
         core = self._core
         return not self._lease_void and (core.now < self._lease_begin + core.config.lease_duration)

@@ -136,7 +136,7 @@ class SnapshotReceiving:
         )
 
     def on_applied(self) -> None:
-        """Discard a partly received snapshot if this server has applied all of its entries."""
+        """Discard a partly received snapshot if the entries that it covers are already applied."""
         if self._identity[0] <= self._core.applied:
             self._forget()
 

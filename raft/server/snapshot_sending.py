@@ -87,9 +87,10 @@ class SnapshotSending:
         """Record that the receiver has `offset` bytes; return whether to try sending a chunk.
 
         An offset below `acked` means that the receiver lost data in a crash. An offset equal to
-        `acked` means that the next chunk was lost. However, a reordered response can falsely
-        suggest either loss, and every resent chunk causes another response. To avoid a loop of
-        resends, a chunk is resent at most once per heartbeat interval.
+        `acked` means that the next chunk was lost. However, such an offset can also come from a
+        reordered response, when nothing was lost. Each resent chunk causes another response, which
+        could trigger another resend. To avoid such a loop, a chunk is resent at most once per
+        heartbeat interval.
         """
         if not 0 <= offset <= self.size:
             return False
