@@ -1,4 +1,4 @@
-"""The random parameters of a run: settings, faults, and the frequency of each kind of step.
+"""The random parameters of a `Chaos` run: settings, faults, and the frequency of each step.
 
 Each seed gets different parameters, because varied parameters find more bugs than one fixed set
 (swarm testing, Groce et al. 2012). Each set of parameters (a `Mix`) has a theme, which makes
@@ -57,7 +57,7 @@ THEMES: dict[str, dict[str, float]] = {
 
 @frozen(kw_only=True)
 class Mix:
-    """The parameters of one run.
+    """The parameters of one simulation run of `Chaos`.
 
     Attributes:
         theme: A key of `THEMES`, which determines the kinds of step that are most frequent.
@@ -74,10 +74,11 @@ class Mix:
         loss: Probability that a message is lost.
         duplication: Probability that a message is delivered twice.
         reordering: Probability that a message is delayed, so that later messages can overtake it.
-        aim: Probability that a fault targets the leader, if there is one.
+        aim: Probability that a fault targets the leader, if there is one. Otherwise, the target is
+            chosen at random.
         pace: The mean virtual time between two faults or client requests, in seconds.
         rates: Minimum and maximum speed of a server's clock; 1.0 is the speed of simulated time.
-        trailing: Number of log entries that each disk retains although a snapshot covers them.
+        trailing: Maximum number of log entries that a disk retains although a snapshot covers them.
         wire: Whether each message is encoded and decoded with `raft.codec` before delivery.
         wal: Whether the disks store their data in the format of `raft.wal`.
         weights: The relative frequency of each kind of step.

@@ -37,7 +37,7 @@ def end_faults(cluster: Cluster) -> None:
 
 
 def check_agreement(cluster: Cluster, is_settled: Callable[[], bool] | None = None) -> None:
-    """Run a cluster without faults until all servers have caught up with one leader.
+    """Run a cluster without faults until all running members have caught up with one leader.
 
     Args:
         cluster: A cluster whose links, disks and clocks work.
@@ -59,9 +59,8 @@ def check_rest(cluster: Cluster, seconds: float) -> None:
 
     Raises:
         InvariantBroken: The cluster sends many more messages than its heartbeats require. The error
-            is also raised if all members are running, have converged and enable
-            `Config.quiescence`, but the cluster does not become or stay quiescent (stop sending
-            heartbeats).
+            is also raised if the cluster fails to quiesce, or sends messages while quiescent.
+            Quiescence is checked only if all members are running and enable `Config.quiescence`.
     """
     before = cluster.messages
     cluster.run(seconds)

@@ -94,7 +94,7 @@ class SimulatedDisk(Files):
         self._deleted[name] = self._files.pop(name)
 
     def crash(self) -> None:
-        """Simulate a power loss: keep all synced data, and a random part of the unsynced data."""
+        """Simulate a power loss, which may undo unsynced writes, file creations and deletions."""
         rng = self._rng
         self.stop_at = None
         for name, file in sorted(self._deleted.items()):

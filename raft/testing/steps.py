@@ -1,4 +1,4 @@
-"""The steps of a simulation scenario: readable, repeatable faults and client calls.
+"""The steps of a simulation scenario, such as faults and client calls.
 
 `raft.testing.strategies` lets Hypothesis choose the steps. A step that is impossible in the
 cluster's current state does nothing. Any step can therefore be removed from a scenario, which lets

@@ -1,4 +1,4 @@
-"""Conformance checks that a custom storage preserves a server's persistent state.
+"""Conformance checks for a custom storage, which must preserve a server's persistent state.
 
 A storage is any object with the methods `load` and `write`. Each check in `STORAGE_CHECKS` takes a
 function that opens the storage, always at the same location. The check raises `AssertionError` if
@@ -298,7 +298,7 @@ def a_truncation_removes_the_tail(open_storage: Open) -> None:
 
 
 def a_snapshot_leaves_the_entries_behind_it(open_storage: Open) -> None:
-    """Check that storing a snapshot preserves the log entries after the snapshot's index."""
+    """Check that a snapshot that matches the log preserves the entries after its index."""
     state = HardState(1, None, 3)
     _writes(
         open_storage,
