@@ -108,9 +108,10 @@ class Cluster(Network):
             view: Returns the `Raft` inside a custom state machine.
             on_output: Called with the server's name and each output, before the output is
                 processed.
-            on_input: Called before each input other than `handle_timeout`. The callback receives
-                the server's name, the method name and the arguments. For an input from `call`, the
-                method name is "command" and the arguments are the pair `(method, args)`.
+            on_input: Called before each input, with the server's name, the method name and the
+                arguments. `handle_timeout` is reported only when a paused server resumes. For an
+                input from `call`, the method name is "command" and the arguments are the pair
+                `(method, args)`.
             streaming: Whether snapshots are stored in files and transferred in chunks, instead of
                 being held in memory. `make` receives the files as `Birth.snapshots`.
         """
@@ -366,6 +367,9 @@ class Cluster(Network):
 
     def elect(self, name: str | None = None, *, within: float = 30.0) -> str:
         """Run until there is a leader, or until `name` is the leader; return the leader's name.
+
+        If `name` is given, the method transfers leadership to `name`, or makes `name` campaign
+        while there is no leader.
 
         Raises:
             InvariantBroken: No leader was elected, or `name` did not become the leader, in `within`

@@ -1,7 +1,4 @@
-"""Formats outputs and messages as single lines, for transcripts, digests and failure reports.
-
-Only the simulator uses this module.
-"""
+"""Formats outputs and messages as single lines, for transcripts, digests and failure reports."""
 
 from __future__ import annotations
 

@@ -37,8 +37,8 @@ class Disk:
         hard_state: The durable term, vote and commit index.
         snapshot: The durable snapshot, or None.
         pending: `Persist`s that were written and are not durable yet, oldest first.
-        applied: The last log index that the application state saved by `checkpoint` includes; 0 if
-            there was no checkpoint.
+        applied: The application's applied index at the last `checkpoint`; 0 if there was no
+            checkpoint.
         is_liar: Whether this disk has ever lost durable entries through a call of `lose`.
         state: The application state that `checkpoint` saved; None if there was no checkpoint.
         snapshots: The files of streamed snapshots; None if the server does not stream snapshots.
@@ -101,7 +101,7 @@ class Disk:
         return seq
 
     def checkpoint(self, index: int, state: bytes) -> None:
-        """Durably save the application's `state`, which includes the log entries up to `index`."""
+        """Durably save the application's `state` and its applied index, `index`."""
         self.applied, self.state = index, state
 
     def crash(self, rng: Random) -> None:
@@ -146,7 +146,7 @@ class Disk:
             self._append(persist.entries)
 
     def _append(self, entries: Entries) -> None:
-        """Store `entries`, which replace any durable entries from their first index on."""
+        """Store `entries`, replacing any durable entries at or after `entries.first_index`."""
         following = self._base + len(self._payloads) + 1
         if entries.first_index != following:
             assert entries.first_index < following, f"the log has a gap before {entries!r}"
@@ -178,7 +178,7 @@ class Disk:
         self._trim_runs_and_marks()
 
     def _trim_runs_and_marks(self) -> None:
-        """Remove the terms and the marks of the entries whose payloads were removed."""
+        """Trim `_runs` and `_marks` to the range of indexes that is still in the log."""
         first, last = self.first_index, self.last_index
         self._runs = slice_runs(self._runs, first, last)
         self._marks = slice_marks(self._marks, first, last)

@@ -1,4 +1,4 @@
-"""One process of a simulated server: its state machine, its clock and its application.
+"""One process of a simulated server: its sans-I/O state machine, its clock and its application.
 
 `Host` passes inputs from the simulated network to the state machine, and converts between
 simulation time and the server's clock.
@@ -19,7 +19,7 @@ from raft.wal.streaming import SnapshotFiles
 
 @frozen(kw_only=True)
 class Birth:
-    """The argument of the factory that creates one server's state machine.
+    """The argument of `Cluster`'s `make` function, which creates a server's `Raft` or wrapper.
 
     Attributes:
         name: The server's id.
@@ -142,7 +142,7 @@ class Host:
     Attributes:
         name: The server's id.
         life: The sequence number of this process among all processes that the cluster has started.
-        machine: The state machine that the factory created.
+        machine: The sans-I/O state machine: a `Raft`, or a custom object that wraps a `Raft`.
         application: The application that committed entries are applied to.
         applied: The index of the last log entry that the application has applied.
         restored: Index of the stored snapshot that the application was restored from at startup.

@@ -47,8 +47,8 @@ class InvariantBroken(AssertionError):
     """A cluster broke an invariant.
 
     Attributes:
-        rule: The name of the broken rule; `Invariants` lists the names, except `liveness`, which
-            means that the cluster failed to make progress.
+        rule: The name of the broken rule: a name from the table in `Invariants`, or `liveness` if
+            the cluster failed to make progress.
     """
 
     def __init__(self, rule: str, why: str) -> None:
@@ -627,7 +627,7 @@ class Invariants:
             )
 
     def _check_progress(self, name: str, machine: Any) -> None:
-        """Check the match index, next index and in-flight limits that a leader has per follower."""
+        """Check a leader's match index, next index and in-flight data for each follower."""
         config, status = machine.config, machine.status()
         for peer in status.peers:
             if not (peer.match < peer.next and peer.match <= status.last_index):
