@@ -10,8 +10,8 @@ To test a property of your own application:
     def test_my_application(scenario):
         play(scenario, Cluster(seed=1, application=MyApplication))
 
-With `config=Config(trailing_entries=0)`, lagging servers receive snapshots, which also tests
-calling `restore` on an application that already has state.
+If you pass `config=Config(trailing_entries=0)` to `Cluster`, lagging servers receive snapshots. The
+test then also calls `restore` on an application that already has state.
 
 >>> from hypothesis import find
 >>> from raft.testing import Cluster
@@ -159,7 +159,7 @@ def scenarios(
 
     Args:
         uses: Strategies for client steps: the results of `proposals` or `calls`, or custom
-            strategies. Each step is equally likely to come from `uses` or to be a fault.
+            strategies. Each step is equally likely to come from `uses` or from `faults`.
         servers: The number of servers.
         steps_max: Maximum number of steps.
     """
@@ -172,7 +172,9 @@ def scenarios(
 def play(
     scenario: Iterable[Step], cluster: Cluster, *, servers: int = SERVERS, heals: bool = True
 ) -> list[Asked]:
-    """Run a scenario on a cluster, and return the client calls with their responses.
+    """Run a scenario on a cluster, and return the `Call` steps with their responses.
+
+    `Propose` steps are not included in the result.
 
     Args:
         scenario: The steps.
@@ -233,7 +235,7 @@ class ClusterMachine(RuleBasedStateMachine):
     _run: Run | None = None
 
     def make_cluster(self) -> Cluster:
-        """Return a new cluster; override it to test your own state machine or application."""
+        """Return a new cluster. Override this method to test your state machine or application."""
         return Cluster(seed=1)
 
     @property

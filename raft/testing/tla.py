@@ -27,13 +27,13 @@ TLC also rejects a correct run if it contains something that the specification e
 - duplicated messages, election priorities, demoted voters, or delayed outputs (`poll_delay`);
 - a vote request that is rejected only because the voter already knows the leader of that term;
 - a crash during a write, because the specification treats pending writes as durable;
-- a restart with a lower commit index than before. The specification follows etcd, which persists
-  every commit index, but the Raft paper does not require the commit index to be persisted. To
-  accept such a run, change the specification's `Restart` to allow every `commitIndex` up to the
-  durable commit index, with the configuration as of that index;
+- a restart with a lower commit index than before. The specification persists every commit index,
+  but the Raft paper does not require the commit index to be persisted. To accept such a run, change
+  the specification's `Restart` to allow every `commitIndex` up to the durable commit index, with
+  the configuration as of that index;
 - a snapshot that is sent to a server. The specification excludes a snapshot for a server with
-  committed entries. A server without committed entries sends a response with the subtype
-  "snapshot", which the specification's `LoglineIsAppendEntriesResponse` does not list;
+  committed entries. For any other server, the specification expects a response with the subtype
+  "snapshot", but its `LoglineIsAppendEntriesResponse` matches no trace line with that subtype;
 - the last heartbeat to a removed member, which notifies the member of its removal.
 
 Source: etcd-io/raft state_trace.go and tla/Traceetcdraft.tla.

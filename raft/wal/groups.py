@@ -112,9 +112,9 @@ class GroupStorage:
 
     Args:
         log: The shared log, such as a `WalStorage`; it needs `load` and `write`.
-        snapshot_disk: A directory for the snapshot files of all groups. If a directory is given,
-            snapshots are streamed to and from files in the directory. If None, snapshots are stored
-            in the shared log.
+        snapshot_disk: A `Files` object, such as a `shoal.disk.Directory`, for the snapshot files of
+            all groups. If given, snapshots are streamed to and from those files. If None, snapshots
+            are stored in the shared log.
         slack_bytes: Number of bytes by which the shared log may exceed twice the total size of the
             groups' current states.
 
