@@ -24,7 +24,7 @@ def snapshot_name(record: int) -> str:
 
 
 def segment_numbers(names: Iterable[str]) -> list[int]:
-    """Return the numbers of the segments among file names, in ascending order.
+    """Extract the segment numbers from file names, and return the numbers in ascending order.
 
     >>> segment_numbers(["00000002.wal", "00000002 (copy).wal", "lock", "00000001.wal"])
     [1, 2]
@@ -34,6 +34,6 @@ def segment_numbers(names: Iterable[str]) -> list[int]:
 
 
 def snapshot_names(names: Iterable[str]) -> list[str]:
-    """Return the names of the snapshots among file names, oldest first."""
+    """Return the snapshot file names that `names` lists, oldest first."""
     snapshots = (name for name in names if name.endswith(".snapshot"))
     return sorted(name for name in snapshots if name.removesuffix(".snapshot").isdecimal())

@@ -8,8 +8,8 @@ marker (the snapshot's metadata), and then one record for each `Persist`. A larg
 into several records. Every record contains its own number, and the number of the last record that
 was durable at the time of writing. The number of the last durable record lets recovery distinguish
 corruption from a torn tail, which is a last write that a crash interrupted. An unreadable record
-counts as corruption if a later record shows that the unreadable record was durable, and as a torn
-tail otherwise.
+counts as corruption if a later record or the watermark file shows that the unreadable record was
+durable, and as a torn tail otherwise.
 
 Checksums are seeded with the log's random ID, the segment number and the record's byte offset.
 Recovery therefore accepts neither an entry's payload that looks like a record, nor an old record in
@@ -21,8 +21,8 @@ Rules for extending the format:
 - any other change needs a new `FORMAT_VERSION`, or a new kind of record. Earlier releases reject
   such a log with `WalForeign` and leave it unchanged, so the later release can still open it.
 
-Source: the torn-tail rule is specific to this package; records and segments are as in etcd's wal
-package. The checksum is CRC-32 (zlib).
+Source: the torn-tail rule is specific to this package. etcd's wal package also stores checksummed
+records in segment files, but in a different format. The checksum is CRC-32 (zlib).
 """
 
 from __future__ import annotations
@@ -112,10 +112,10 @@ class SnapshotMarker:
 
         Args:
             snapshot: The snapshot.
-            checksum: CRC-32 of the snapshot's data, if known. A program that writes the data in
-                pieces can compute the checksum with `zlib.crc32(piece, checksum)`. If None, this
-                call computes the checksum. The computation takes about a second per gigabyte, so
-                run it on a separate thread.
+            checksum: CRC-32 of the snapshot's data, if known. If None, this call computes the
+                checksum. The computation takes about a second per gigabyte, so run it on a separate
+                thread. A program that writes the data in pieces can instead compute the checksum
+                incrementally, with `zlib.crc32(piece, checksum)`.
 
         Complexity: O(1) with a checksum, else O(bytes of the data).
         """
@@ -318,8 +318,8 @@ def _check_numbers(*numbers: object) -> None:
 def split_entries(entries: Entries, limit: int = SPLIT_BYTES) -> list[Entries]:
     """Split `entries` into parts of about `limit` payload bytes, without splitting an entry.
 
-    If only the first parts survive a crash, the effect is as if the remaining entries had not been
-    proposed yet.
+    If only the first parts survive a crash, the log is still valid, and merely ends at an earlier
+    entry.
     """
     if entries.size <= limit:
         return [entries]

@@ -1,7 +1,7 @@
 """Recovering a server's state from the bytes of the write-ahead log.
 
 This module parses the log's segment files incrementally, and distinguishes a torn tail from
-corruption. The driver feeds the parser the file contents, segment by segment; `raft.wal.replay`
+corruption. The driver passes the file contents to the parser, segment by segment; `raft.wal.replay`
 applies the records.
 
 An unreadable record is called a hole. Records after a hole in the same segment are not replayed;

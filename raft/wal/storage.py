@@ -25,8 +25,9 @@ WATERMARKS_MAX: Final = 1 << 14
 class WalStorage:
     """Stores a server's persistent state. The constructor recovers the state from the disk.
 
-    The methods block, so a server should call them on a dedicated thread. Pass all `Persist`s that
-    accumulate during one `write` to the next `write`, so that they share one sync.
+    The methods block, so a server should call them on a dedicated thread. Collect the `Persist`s
+    that arrive while `write` is running. Pass them all to the next call, so that they share one
+    sync.
 
     Args:
         disk: The directory with the files.
@@ -92,7 +93,7 @@ class WalStorage:
         return self.stored
 
     def write(self, persists: Iterable[Persist]) -> int:
-        """Make `Persist`s durable in one batch; return the `seq` to pass to `persisted`.
+        """Make `Persist`s durable in one batch; return the `seq` to pass to `Raft.persisted`.
 
         The records of the batch share one sync. A snapshot or a new segment needs additional syncs.
 
@@ -136,9 +137,10 @@ class WalStorage:
         return persists[-1].seq
 
     def close(self) -> None:
-        """Close the log, so that further writes are rejected. A second call does nothing.
+        """Close the log, so that further writes are rejected.
 
-        The call syncs the watermark file, which records how far the log is durable.
+        The call syncs the watermark file, which records how far the log is durable. A second call
+        does nothing.
 
         Every completed `write` is durable even if `close` is never called.
         """
