@@ -90,8 +90,8 @@ class SnapshotFiles:
     def read(self, snapshot: Snapshot) -> Iterator[bytes]:
         """Yield a snapshot's application data in chunks, whether or not it is stored in a file.
 
-        The checksum is verified before the last chunk is yielded. Do not use the restored state
-        until all chunks have been read.
+        A file's checksum is verified before the last chunk is yielded. Do not use the restored
+        state until all chunks have been read.
 
         Raises:
             WalDamaged: The file is missing, truncated or damaged.

@@ -30,7 +30,7 @@ from raft.wal.recovered import Recovered
 from raft.wal.watermark import encode_watermark
 
 SEGMENT_BYTES: Final = 64 * 2**20
-"""Default size in bytes at which a segment is full, as in etcd."""
+"""Default size in bytes at which a segment is full. etcd's segments have a similar size."""
 
 _PERSIST: Final = RecordKind.PERSIST
 
@@ -140,7 +140,7 @@ class WalWriter:
         return b"".join(records)
 
     def mark(self) -> bytes:
-        """Return a record without a body, which states how far the log is durable.
+        """Return a record that states how far the log is durable, and has no body.
 
         Raises:
             ValueError: No segment was begun, or `synced` was not called after `begin_segment`.

@@ -1,4 +1,4 @@
-"""`shoal agent`: a Serf agent with Serf's flags, which the `serf` command can control."""
+"""`shoal agent`: a Serf agent that takes Serf's flags and can be controlled with `serf`."""
 
 from shoal.serf.process import main
 

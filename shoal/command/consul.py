@@ -1,4 +1,4 @@
-"""`shoal consul`: a Consul-compatible agent, and the client commands of Consul's CLI."""
+"""`shoal consul`: a Consul-compatible agent, and client commands modelled on Consul's CLI."""
 
 from __future__ import annotations
 

@@ -3,14 +3,16 @@
 A key that expires has the additional field `ttl`, in seconds. The TTL restarts on import. Sessions
 are not exported, and neither are the keys that they own.
 
-An import into a Shoal store advances the store's revision, so that new fencing tokens are greater
-than all tokens that the source cluster issued. The import also advances the counters from which
-`Create(sequence="counter")` numbers new keys, so that new keys get higher numbers than the imported
-keys. The import prints a warning if it has to skip the revision or a counter.
+An import into a Shoal store advances the store's revision to the Unix time in microseconds, so that
+new fencing tokens are greater than all tokens that the source cluster issued. The import also
+advances the counters from which `Create(sequence="counter")` numbers new keys, so that new keys get
+higher numbers than the imported keys. The import prints a warning if it cannot advance the revision
+or a counter.
 
 etcd uses leases for both sessions and TTLs, so an export from etcd includes each key that has a
 lease, with the lease's TTL as `ttl`. An import into etcd drops the keys' flags and advances no
-counters, because etcd has neither. etcd also offers no way to make its revision skip ahead.
+counters, because etcd has neither. The import does not advance etcd's revision to the Unix time
+either, because etcd's client API has no such operation.
 """
 
 from __future__ import annotations
@@ -58,7 +60,8 @@ _BINARY = re.compile(r"[\ud800-\udfff]|(?<=.)\x00", re.DOTALL)
 async def export(store: Client, options: argparse.Namespace) -> int:
     """Print the keys with the given prefix as JSON, all read at the same revision.
 
-    Keys that a session owns are omitted, with a warning.
+    Keys that a session owns are omitted, with a warning. An export from etcd includes keys that
+    have a lease, with the lease's TTL.
     """
     with report_if_slow("waiting for the store"):
         entries = await store.list(options.name)
@@ -183,15 +186,15 @@ def _check_keys(puts: Iterable[Put]) -> None:
     for put in puts:
         if _BINARY.search(put.key):
             raise Refused(
-                f"nothing was imported: the key {put.key!r} is not UTF-8 text without NUL"
+                f"nothing was imported: the key {put.key!r} is not UTF-8 text, or contains NUL"
             )
 
 
 async def _advance_counters(store: Client, keys: Iterable[str]) -> None:
     """Advance each directory's sequence counter past the numeric suffixes of the imported keys.
 
-    Sequential keys that are created later then sort after the imported keys. Print a warning for
-    the keys for which this order cannot be guaranteed.
+    A directory is a key's prefix up to the last slash. Sequential keys that are created later sort
+    after the imported keys. Print a warning for the keys for which this order cannot be guaranteed.
     """
     highest: dict[str, int] = {}
     unordered = []

@@ -1,4 +1,4 @@
-"""Prints the results of `get`, `put` and `delete`; each function returns the exit code."""
+"""Prints the results of `get`, `put` and `delete`. The `print_*` functions return an exit code."""
 
 from __future__ import annotations
 
