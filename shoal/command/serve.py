@@ -158,7 +158,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         type=secret,
         default=os.environ.get("SHOAL_KEY") or None,  # hidden from `ps`
         metavar="BASE64",
-        help="encrypt gossip and the store with this key (default: $SHOAL_KEY)",
+        help="encrypt gossip and connections to the store with this key (default: $SHOAL_KEY)",
     )
     for flag, what in (
         ("ca", "certificate authority for mutual TLS on the store's port (gossip uses --key)"),
@@ -298,7 +298,7 @@ def status(node: NodeCore, expect: int) -> str:
 
 
 def describe_bootstrap_wait(servers: Mapping[str, ServerInfo], expect: int) -> str:
-    """Describe what a server that does not belong to a Raft cluster yet is waiting for.
+    """Describe what a server is waiting for before it belongs to a Raft cluster.
 
     Args:
         servers: The known servers by ID, including this one.

@@ -1,4 +1,4 @@
-"""`shoal visualise`: write an HTML page that replays a run of any protocol."""
+"""`shoal visualise`: write an HTML page that replays a built-in scenario or trace files."""
 
 from __future__ import annotations
 

@@ -57,7 +57,7 @@ class Client:
 
     @property
     def repeated(self) -> int:
-        """The number of requests that this client has retried since it started."""
+        """The number of retries that this client has made since it started."""
         if not self._is_started:
             return 0
         return self._node._store_client().repeated  # noqa: SLF001 - not public API

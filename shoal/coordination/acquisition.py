@@ -176,7 +176,7 @@ class Acquisition:
 
     @property
     def is_held(self) -> bool:
-        """Whether the hold is guaranteed to be valid at this moment."""
+        """Whether the hold is granted, has not ended, and has no session that may have expired."""
         claim = self.claim
         if claim is None or self.ended.is_set or self._abandoned.is_set:
             return False
@@ -262,7 +262,8 @@ class Acquisition:
     def _end(self, loss: str | None = None) -> None:
         """End the hold, and start a background task that deletes the hold's keys from the store.
 
-        The hold is recorded as lost if `loss` is given or one of its sessions is not alive.
+        The hold is recorded as lost if one of the hold's sessions is not alive, or if `loss` is
+        given.
         """
         claim = self.claim
         if claim is None or self.ended.is_set:
