@@ -21,7 +21,9 @@ from shoal.engine.public import PublicObject
 
 
 class JobClaim(Claim):
-    """One worker's attempt to take a job: the worker waits in a queue, and then claims a job.
+    """One worker's attempt to take a job.
+
+    The worker waits for its turn among the idle workers, and then claims a job.
 
     Attributes:
         job: The store entry of the claimed job; None until a job is claimed.
@@ -73,7 +75,7 @@ class JobClaim(Claim):
         return taken.branch
 
     def cleanup(self) -> Txn:
-        """Return the transaction that deletes the job if it succeeded, or else requeues the job."""
+        """Return the transaction that deletes a successful job or requeues a failed job."""
         if not self._wanted:
             return super().cleanup()
         claim, leave = self._claims + self._wanted, Delete(self.key)

@@ -13,9 +13,9 @@ a user. The session may outlive a user, so each user's keys must be deleted expl
 If all users of a session are still waiting to acquire a lock, the session is renewed half as often.
 A waiter holds nothing, so the client tries to renew such a session for another `WAITING_GRACE`
 seconds after the TTL has passed on the client's clock. A waiter keeps its position in the wait
-queue for as long as the session exists in the store. The store's clock stops while the cluster has
-no leader. A session that has only waiters can therefore survive a Raft election that takes longer
-than the session's TTL.
+queue for as long as the session exists in the store. The clock of a Shoal store stops while the
+cluster has no leader. A session that has only waiters can therefore survive a Raft election that
+takes longer than the session's TTL.
 """
 
 from __future__ import annotations

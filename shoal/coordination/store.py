@@ -1,8 +1,9 @@
 """`Store`: the interface between the public API and a backend.
 
 A backend implements reads, writes, watches and sessions. The interface uses the commands and
-results of `kvstore`. Except for the `key_lock` module, the recipes use only the subset that etcd
-also supports:
+results of `kvstore`. Locks, elections, queues and the other primitives in this package are called
+recipes. Except for the `key_lock` module, the recipes use only the commands that etcd also
+supports:
 
 - `Get`; `Range` with a limit, `keys_only`, sorting by creation and `max_create_revision`; `Count`
 - `Put` with `owner`, `keep_value` and `force`; `Delete`
@@ -66,9 +67,10 @@ class Deletions(NamedTuple):
 
 
 class DeletionLog(Protocol):
-    """The recent deletions in a lock's wait queue, which one client's contenders share.
+    """A log of the recent deletions in a lock's wait queue.
 
-    A single watch on the queue's key prefix receives the deletions.
+    All of one client's contenders for the lock share the log. A single watch on the queue's key
+    prefix receives the deletions.
     """
 
     async def wait(self, keys: Collection[str], after: int, timeout: float) -> Deletions | None:
@@ -86,7 +88,8 @@ class Store(ABC):
     tasks all run on one event loop, to which `run` submits coroutines.
 
     Args:
-        name: The client's name, for logs and as the default value of a lock.
+        name: The client's name, for log messages and as the default value of a key that a lock
+            creates.
 
     Attributes:
         has_key_locks: Whether the store supports the commands `Lock` and `Unlock`, and hidden keys
@@ -142,7 +145,7 @@ class Store(ABC):
         Returns:
             The next changes, and the position after those changes. The changes of one revision are
             never split between calls. If nothing changes within about `timeout` seconds, the result
-            has no events and the server's current position.
+            is an empty sequence and the server's current position.
 
         Raises:
             NoAnswer: No server responded in time.
@@ -177,8 +180,8 @@ class Store(ABC):
     def deletion_log(self, prefix: str, *, create: bool) -> DeletionLog | None:
         """Return this client's `DeletionLog` for the keys under `prefix`, or None if it has none.
 
-        If `create` is true, a backend that supports deletion logs starts a missing log. Such logs
-        are useful on backends where starting a watch is expensive.
+        If `create` is true, a backend that supports deletion logs creates the log if none exists.
+        Such logs are useful on backends where starting a watch is expensive.
         """
         del prefix, create
         return None
@@ -251,7 +254,7 @@ class Store(ABC):
         timeout: float,
         matches: Callable[[Event], bool] = lambda _: True,
     ) -> int | None:
-        """Wait for a change to `selection` after the revision `after` that satisfies `matches`.
+        """Wait for a change to `selection` that is newer than `after` and satisfies `matches`.
 
         Return the change's revision. Return None after `timeout` seconds, if no server responds, or
         if the store can no longer deliver the changes (`WatchLost`).

@@ -1,6 +1,6 @@
-"""Operations and conditions for `Node.transact`, with times in seconds.
+"""Operations and conditions for `Node.transact`.
 
-For example:
+A `ttl` is in seconds. For example:
 
     from shoal import txn
 

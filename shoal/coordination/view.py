@@ -40,8 +40,7 @@ class Follower:
     """Watches the keys of a view during one `with` block.
 
     Attributes:
-        revision: The store revision of the last change to the watched keys, or of the initial read
-            if nothing has changed since.
+        revision: The store revision as of which the entries were first loaded or last updated.
         changed: A latch that is set at the next change or when the watch stops. Each change creates
             a new latch.
         stopped: A latch that is set to stop the background task.
@@ -243,7 +242,7 @@ class Cache(Mapping[str, _T]):
 
     @property
     def revision(self) -> int:
-        """The store revision of the last change to the view's keys, or else of the initial read.
+        """The store revision as of which the view's contents were first loaded or last updated.
 
         To wait for the next change without missing any, read `revision` before you read the data,
         and then pass that revision to `changed`.

@@ -1,6 +1,7 @@
 """Watches, which deliver each change to a set of keys once and in order.
 
-If its server fails, a watch can resume on any other server.
+If its server fails, a watch resumes on another server. The watch raises `WatchLost` if that server
+no longer keeps the changes that the watch missed.
 """
 
 from __future__ import annotations
