@@ -160,7 +160,7 @@ class Claim(Ticket):
             exclusive tickets.
 
     Attributes:
-        fencing: The fencing token, which is set when the hold is granted.
+        fencing: The fencing token, which is valid once the hold is granted.
         held: The entry of the key whose loss ends the hold, as seen during the acquisition. The key
             is the ticket, unless a subclass uses another key.
         has_succeeded: Whether the holder finished its work without an error.
@@ -227,7 +227,7 @@ class Claim(Ticket):
         return await self._take(on_wait)
 
     async def _enqueue(self) -> tuple[Entry, Sequence[Entry]]:
-        """Write the ticket; return its entry and the earlier tickets, newest first."""
+        """Write the ticket; return its entry and the nearest earlier tickets, newest first."""
         written, line = expect(await self.create(self._value, self._line()), TxnOk).results
         return expect(written, PutOk).entry, expect(line, RangeOk).entries[1:]
 
@@ -295,7 +295,7 @@ class Claim(Ticket):
     async def _wait(
         self, selection: Range, after: int, matches: Callable[[Event], bool] = lambda _: True
     ) -> int | None:
-        """Wait for a change to `selection` after the revision `after` that satisfies `matches`.
+        """Wait for a change to `selection` that satisfies `matches` and is newer than `after`.
 
         Return the change's revision. Return None if no such change arrives within `self.recheck`
         seconds; the caller must then read the keys again. While the watch's server is known to be
@@ -324,7 +324,7 @@ class Claim(Ticket):
         return None
 
     async def _read_line(self, *, stale: bool) -> tuple[Sequence[Entry] | None, int]:
-        """Return the earlier tickets, newest first, and the revision at which they were read.
+        """Return the nearest earlier tickets, newest first, and the revision of the read.
 
         If this contender's own ticket no longer exists, None is returned instead of the tickets.
         """

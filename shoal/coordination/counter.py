@@ -1,10 +1,11 @@
 """Implements counters with compare-and-swap transactions.
 
-Each attempt is an ordinary transaction that any store can apply. The transaction also contains a
-second condition, which is always true and whose operand encodes the amount to add. A Shoal leader
-recognises an increment by that second condition. The leader predicts the counter's value after the
-preceding log entries, and rewrites the attempt to expect that value. On a Shoal store,
-concurrent attempts therefore do not conflict.
+Each attempt to increment a counter is an ordinary transaction that any store can apply. The first
+condition compares the counter's value. The transaction also contains a second condition, which is
+always true and whose operand encodes the amount to add. A Shoal leader recognises an increment by
+that second condition. The leader predicts the counter's value after the preceding log entries, and
+rewrites the attempt to expect that value. On a Shoal store, concurrent attempts therefore normally
+succeed without a retry.
 """
 
 from __future__ import annotations

@@ -29,7 +29,8 @@ class StoreRefused(Refused):
     """The store rejected the command, which had no effect.
 
     Attributes:
-        refusal: The `kvstore.Refusal`; None if the command could not be decoded.
+        refusal: The `kvstore.Refusal`; None if the request was rejected without one, for example
+            because the request was too large or could not be decoded.
     """
 
     def __init__(self, why: str, refusal: object = None) -> None:
@@ -48,7 +49,7 @@ class Conflict(StoreRefused):
 class ResponseTooLarge(ShoalError):
     """The request was executed, but its response is too large to return.
 
-    The request is a write, such as a transaction, or a method call on a replicated object. Do not
+    Both writes to the store and method calls on a replicated object can raise this error. Do not
     retry the request.
     """
 

@@ -8,17 +8,18 @@ front of the queue is therefore not enough: a contender holds the lock only once
 for it. If the queue is empty, a contender for an exclusive lock normally enters the queue and locks
 the key in a single write.
 
-If the holder knows the next exclusive waiter, the transaction that releases the lock also locks the
-key for that waiter. With this handoff, passing on the lock takes one write instead of two.
+If the holder knows the next exclusive waiter, the transaction that releases the lock can also lock
+the key for that waiter. With this handoff, passing on the lock takes one write instead of two.
 
 Only one session can lock a key. The holders of a shared lock therefore lock the key with a common
 session, called the group session. Every holder renews the group session. The last holder to leave
 unlocks the key.
 
 A key that was created only for locking is deleted when the lock is released, unless a client has
-since written a value to the key. The holder's session cannot own that key, because the session's
-expiry would also delete such a value. Instead, a marker key under the prefix `_CREATED` stores the
-locked key's name, and `sweep_lock_keys` deletes the locked key after its holder dies.
+since written a value to the key. If the holder dies, `sweep_lock_keys` deletes the locked key. The
+function finds the key's name in a marker key under the prefix `_CREATED`. Making the holder's
+session the owner of the locked key would be simpler, but the session's expiry would then delete the
+key even if a client had written a value.
 """
 
 from __future__ import annotations
@@ -271,7 +272,10 @@ class ExclusiveKeyLock(_KeyLock):
         return True
 
     def cleanup(self) -> Txn:
-        """Return the transaction that leaves the wait queue and unlocks the key if it is held."""
+        """Return the transaction that leaves the wait queue.
+
+        If this contender holds the lock, the transaction also unlocks the key.
+        """
         name, held, restore = self._name, self.held, None
         is_disposable = Check(name, "flags", "=", LOCK_ONLY)
         if held is not None and held.key == name and _only_locks_wrote(held):
@@ -395,8 +399,9 @@ async def sweep_lock_keys(store: Store) -> bool:
     """Delete the keys that were created only for locking and whose lock holders have died.
 
     Return True if every such key still has contenders in its wait queue, so that there was nothing
-    to delete. Otherwise return False, so that the caller sweeps again later: a key is not deleted
-    while a client that does not use the wait queue has locked the key.
+    to delete. Otherwise return False, so that the caller sweeps again later. Another sweep may be
+    needed because this function skips keys that are still locked, for example by a version 0.1
+    client.
     """
     markers, _ = await store.select(Range(_CREATED), stale=True)
     if not markers:
@@ -430,8 +435,8 @@ def _group_ttl(session: str) -> float:
 def _delay(result: Result) -> float | None:
     """Return the remaining seconds of the lock delay that made a transaction fail.
 
-    As in Consul, a lock delay is a period after a session ends in which the session's keys cannot
-    be locked.
+    As in Consul, when a session ends, the keys that the session had locked cannot be locked again
+    until the lock delay has passed.
 
     Return None if the transaction did not fail because of a lock delay.
     """

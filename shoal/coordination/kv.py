@@ -32,12 +32,12 @@ from shoal.parsing.durations import milliseconds
 class KeyValueAPI:
     """The methods that read, write and watch the keys of a replicated store.
 
-    A call is sent to the leader automatically. While there is no leader, the call waits, up to the
-    request timeout. A stale read needs no leader. A write is applied at most once. If the store
-    rejects a write, the method raises `StoreRefused`, except that `execute` returns the `Refusal`.
-    If no response arrives in time, a write raises `OutcomeUnknown` if it may have been applied, and
-    `NoAnswer` otherwise. A call can be cancelled at any time, but a cancelled write may still be
-    applied.
+    A write is sent to the leader automatically. While there is no leader, a read or write waits, up
+    to the request timeout. A stale read needs no leader. A write is applied at most once. If the
+    store rejects a write, the method raises `StoreRefused`, except that `execute` returns the
+    `Refusal`. If no response arrives in time, a write raises `OutcomeUnknown` if it may have been
+    applied, and `NoAnswer` otherwise. A call can be cancelled at any time, but a cancelled write
+    may still be applied.
     """
 
     if TYPE_CHECKING:
@@ -85,7 +85,7 @@ class KeyValueAPI:
         """Delete a key; return whether it existed.
 
         Raises:
-            Conflict: The key's `mod_revision` differs from `if_revision`.
+            Conflict: The key exists, and its `mod_revision` differs from `if_revision`.
         """
         return expect(await self._backend.write(Delete(key, cas=if_revision)), DeleteOk).count > 0
 
@@ -144,6 +144,7 @@ class KeyValueAPI:
 
         Raises:
             Conflict: The `if_revision` of an operation differs from its key's `mod_revision`.
+                Deleting a missing key is never a conflict.
             ResponseTooLarge: The transaction was applied, but it read more than about 1 MiB.
         """
         when = tuple(when)
@@ -182,7 +183,7 @@ class KeyValueAPI:
     # --- commands of `kvstore`
 
     async def execute(self, command: Command, *, actor: str | None = None) -> Result:
-        """Apply any `kvstore` command once, and return its result, which may be a `Refusal`.
+        """Apply a `kvstore` command at most once, and return its result, which may be a `Refusal`.
 
         Args:
             command: The command.
@@ -194,7 +195,7 @@ class KeyValueAPI:
     async def read(
         self, command: Operation, *, stale: bool = False, actor: str | None = None
     ) -> Result:
-        """Execute any read-only `kvstore` command, and return its result.
+        """Execute a read-only `kvstore` command, and return its result.
 
         Args:
             command: The command.

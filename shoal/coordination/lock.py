@@ -144,7 +144,7 @@ class Lock(Acquirable[Hold]):
     """A distributed lock: see `Node.lock`. It is reusable, and tasks may share it.
 
     `is_held`, `fencing`, `wait_lost` and `release` refer to the caller's own hold. If the caller
-    has no hold, they refer to the oldest active hold that was acquired through this object.
+    has no hold, they refer to the oldest unreleased hold that was acquired through this object.
     """
 
     def __init__(self, store: Any, name: str, ttl: float, value: bytes | None) -> None:
@@ -157,7 +157,7 @@ class Lock(Acquirable[Hold]):
 
     @property
     def is_held(self) -> bool:
-        """Whether the lock is currently held. Any thread may read this property."""
+        """Whether this object currently holds the lock. Any thread may read this property."""
         acquisition = self._resource.current(_current_task())
         return acquisition is not None and acquisition.is_held
 

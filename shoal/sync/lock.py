@@ -94,8 +94,8 @@ class Lock(Acquirable[Hold]):
     """A distributed lock: see `Node.lock`. It is reusable, and threads may share it.
 
     A hold is one acquisition of the lock. `is_held`, `fencing`, `wait_lost` and `release` refer to
-    the calling thread's own hold. If the thread has no hold, they refer to the oldest active hold
-    that was acquired through this object.
+    the calling thread's own hold. If the thread has no hold, they refer to the oldest unreleased
+    hold that was acquired through this object.
     """
 
     def __init__(self, wrapper: BlockingWrapper[Any], original: lock.Lock) -> None:

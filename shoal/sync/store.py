@@ -59,7 +59,7 @@ class StoreMethods(BlockingWrapper[_Original]):
         """Delete a key; return whether it existed.
 
         Raises:
-            Conflict: The key's `mod_revision` differs from `if_revision`.
+            Conflict: The key exists, and its `mod_revision` differs from `if_revision`.
         """
         return self._run(self._original.delete(key, if_revision=if_revision))
 
@@ -109,6 +109,7 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Raises:
             Conflict: The `if_revision` of an operation differs from its key's `mod_revision`.
+                Deleting a missing key is never a conflict.
             ResponseTooLarge: The transaction was applied, but it read more than about 1 MiB.
         """
         return self._run(self._original.transact(*operations, when=when, otherwise=otherwise))
@@ -138,7 +139,7 @@ class StoreMethods(BlockingWrapper[_Original]):
         return Watch(self, self._original.watch_all(prefix, after=after))
 
     def execute(self, command: Command, *, actor: str | None = None) -> Result:
-        """Apply any `kvstore` command once, and return its result, which may be a `Refusal`.
+        """Apply a `kvstore` command at most once, and return its result, which may be a `Refusal`.
 
         Args:
             command: The command.
@@ -148,7 +149,7 @@ class StoreMethods(BlockingWrapper[_Original]):
         return self._run(self._original.execute(command, actor=actor))
 
     def read(self, command: Operation, *, stale: bool = False, actor: str | None = None) -> Result:
-        """Execute any read-only `kvstore` command, and return its result.
+        """Execute a read-only `kvstore` command, and return its result.
 
         Args:
             command: The command.
