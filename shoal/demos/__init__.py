@@ -1,1 +1,1 @@
-"""The demonstrations behind `shoal cluster` and `shoal coordinates`."""
+"""The demonstrations behind `shoal cluster`, `shoal coordinates` and `replicated_kv.py`."""

@@ -1,1 +1,5 @@
-"""Three drivers that run the sans-I/O state machines, and the code that the drivers share."""
+"""Drivers for the sans-I/O state machines.
+
+Three socket drivers run a gossip state machine on asyncio, `selectors` or threads. `many_groups`
+runs many Raft groups in one process.
+"""

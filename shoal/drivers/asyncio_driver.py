@@ -159,7 +159,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._arm()
 
     def wake_by(self, at: float | None) -> None:
-        """Reset the timer from `next_timeout`, unless the timer is already due by the time `at`.
+        """Set the timer to `next_timeout()`, unless the timer will fire at or before `at`.
 
         `at` is a new deadline of the state machine in event-loop time; if `at` is None, the call
         has no effect. This method is cheaper than `pump`, and can replace `pump` after an input

@@ -17,7 +17,7 @@ leader was the dead server.
 between the groups and quiesces idle groups. This driver remains for programs that write each
 group's `Persist` outputs to disk themselves.
 
-Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats and quiescence.
+Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats.
 """
 
 from __future__ import annotations
@@ -39,7 +39,8 @@ class Groups:
 
     Args:
         on_output: Called with a group's name and each output except `SendMessage`. The callback
-            must write each `Persist` output to disk, and apply committed entries.
+            must apply committed entries, and write each `Persist` output to disk. Report each
+            durable write with `Raft.persisted`.
         grain: Timeouts are handled at multiples of this many seconds. Use a fraction of the
             heartbeat interval. Election timeouts become longer by up to `grain`.
     """

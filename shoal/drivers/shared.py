@@ -1,8 +1,8 @@
-"""Code shared by all drivers: the `Machine` protocol, and binding UDP and TCP to one port.
+"""Code that the socket drivers share: the `Machine` protocol, and binding UDP and TCP to one port.
 
 A driver connects a sans-I/O state machine to sockets and timers. This module is independent of any
-event loop. If you copy a driver into your own project, copy this module too. The drivers and this
-module also import socket helpers from `shoal.net.sockets`.
+event loop. If you copy a driver into your own project, copy this module too. This module and some
+drivers also import socket helpers from `shoal.net.sockets`.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Machine(Protocol):
         """Remove and return the oldest output, or return None if there is none."""
 
     def next_timeout(self) -> float | None:
-        """Return the time in seconds at which to call `handle_timeout`, or None without a timer."""
+        """Return the time in seconds at which to call `handle_timeout`; None if no timer is set."""
 
     def handle_timeout(self, now: float) -> None:
         """Fire all timers whose deadline is at or before the time `now`."""
@@ -54,7 +54,7 @@ class Machine(Protocol):
         """
 
     def stream_opened(self, stream: int, now: float) -> None:
-        """Record that the TCP connection that an `OpenStream` output requested is established."""
+        """Record that the outbound TCP connection `stream` (see `OpenStream`) is established."""
 
     def stream_received(self, stream: int, data: bytes, now: float) -> None:
         """Process the next bytes that were read from the TCP connection with the ID `stream`."""

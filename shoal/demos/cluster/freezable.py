@@ -44,10 +44,7 @@ class Freezable:
         self.is_frozen = True
 
     def thaw(self, now: float) -> None:
-        """Unfreeze the state machine: fire overdue timers, then process the queued inputs.
-
-        A real process that resumes also handles its timers before its queued inputs.
-        """
+        """Unfreeze the state machine: fire overdue timers, then process the queued inputs."""
         self.is_frozen = False
         self.machine.handle_timeout(now)
         waiting, self._waiting = self._waiting, []

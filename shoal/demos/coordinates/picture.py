@@ -32,7 +32,7 @@ def flattened(coordinates: list[Coordinate]) -> list[list[float]]:
 
 
 def typical(simulation: Simulation) -> int:
-    """Return the node whose distance from node 0 the map shows as a typical example.
+    """Return the node that the map connects to node 0, as an example of a typical distance.
 
     Take the half of the nodes that are farthest from node 0, and return the node with the median
     estimation error among them.

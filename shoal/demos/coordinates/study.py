@@ -77,7 +77,7 @@ def report(name: str, simulation: Simulation, rounds: int) -> tuple[str, ...]:
     """Return the results table's row for the profile `name`, with the columns of `HEADS`.
 
     The drift is the mean distance that a coordinate moves in one update. To measure the drift, this
-    function runs `simulation` for `rounds // 5` more rounds, and for at least one round.
+    function runs `simulation` for `max(1, rounds // 5)` more rounds.
     """
     model = simulation.model
     errors = relative_errors(simulation.coordinates, model)
