@@ -1,7 +1,8 @@
 """The exception hierarchy of members and nodes.
 
 An exception's message describes the problem, and often suggests a remedy. If there is an underlying
-error, `__cause__` contains that error. Invalid arguments raise `ValueError` or `TypeError`, not a
+error, `__cause__` usually contains that error. Most invalid arguments raise `ValueError` or
+`TypeError`, not a `ShoalError`. However, tags or values that exceed a size limit raise a
 `ShoalError`.
 """
 
@@ -62,7 +63,8 @@ class Unreachable(ShoalError):
 class Refused(ShoalError):
     """A command was rejected and had no effect.
 
-    If a state machine rejected the command, `__cause__` is that state machine's error.
+    If the gossip protocol rejected the command, `__cause__` is the error from `memberlist` or
+    `serfevents`. If the store rejected the command, see the subclass `StoreRefused`.
     """
 
 

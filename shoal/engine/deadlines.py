@@ -88,8 +88,8 @@ class DeadlineClock:
     def _look(self) -> None:
         """Fire the timers that are due.
 
-        If this callback runs late because the event loop was blocked, call `_read_first` instead,
-        unless `_read_first` has already delayed this check.
+        If this callback runs late because the event loop was blocked, the check is postponed with
+        `_read_first`. A check is postponed at most once.
         """
         loop = asyncio.get_running_loop()
         now = loop.time()

@@ -1,4 +1,4 @@
-"""Keeps the names from version 0.1 working, but hides them from `help()` and editors."""
+"""Keeps deprecated names from version 0.1 working, but hides them from `help()` and editors."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
 """The background I/O thread (the engine): one event loop for all members and nodes of a process.
 
-An application that runs CPU-bound or blocking code blocks only its own event loop. Other loops and
-threads submit calls through a thread-safe queue (`Mailbox`). The engine holds a lock except while
-it waits for I/O. Another thread can acquire that lock to pause the engine and read the state of a
-member directly.
+The engine keeps running while the application blocks its own event loop, unless the application
+makes a long call that holds the GIL. Other loops and threads submit calls through a thread-safe
+queue (`Mailbox`). The engine holds a lock except while it waits for I/O. Another thread can acquire
+that lock to pause the engine and read the state of a member directly.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class ThreadEngine:
         self._started.wait()
         if self._failure:
             text = f"cannot start the background event loop for members and nodes: {self._failure}"
-            raise RuntimeError(f"{text}; where gevent or eventlet runs the threads, use shoal.sync")
+            raise RuntimeError(f"{text}; under gevent or eventlet, use shoal.sync")
         let_go_in_children(self._descriptors)
 
     # --- calls
