@@ -74,7 +74,10 @@ class Distribution:
         yield from self._totals(labels)
 
     def summary(self, labels: Labels = ()) -> Iterator[Sample]:
-        """Yield the samples of a Prometheus summary, with the quantiles of the last minute."""
+        """Yield the samples of a Prometheus summary, with the quantiles of the recent values.
+
+        The quantiles cover the last minute, but at most the latest `RECENT_MAX` values.
+        """
         recent = self.since()
         for quantile in QUANTILES:
             value = recent[ceil(quantile * len(recent)) - 1] if recent else nan
@@ -138,9 +141,10 @@ class Recorder:
 
 
 def summary(name: str, help: str, observed: Mapping[Labels, Distribution]) -> Family:  # noqa: A002  # as in `gauge`
-    """Return a Prometheus summary with the last minute's quantiles of each distribution.
+    """Return a Prometheus summary with the quantiles of each distribution's recent values.
 
-    `observed` maps each set of labels to its distribution.
+    `observed` maps each set of labels to its distribution. The quantiles cover the last minute, but
+    at most the latest `RECENT_MAX` values.
     """
     samples = [sample for labels, each in observed.items() for sample in each.summary(labels)]
     return Family(name, "summary", help, samples)

@@ -52,8 +52,8 @@ def metrics_at(
 ) -> Callable[[str], Page]:
     """Return a function for `serve_pages` that maps a URL path to its HTTP response.
 
-    `/metrics` returns `text()`. If `missing` is given, `/ready` returns status 200 if `missing()`
-    is empty, and status 503 otherwise.
+    `/metrics` returns `text()`. `/ready` exists only if `missing` is given. The status of `/ready`
+    is 200 if `missing()` returns "", and 503 otherwise.
     """
 
     def page(path: str) -> Page:

@@ -1,8 +1,8 @@
 """Creates TCP and Unix sockets, and sets their options.
 
 Every TCP socket from this module has `TCP_NODELAY`. Without that option, a small write that follows
-another write waits about 40 ms for the peer's delayed acknowledgement. asyncio sets the option on
-the sockets that asyncio creates from a host and a port, but not on connections accepted by a
+another write can wait about 40 ms for the peer's delayed acknowledgement. asyncio sets the option
+on the sockets that asyncio creates from a host and a port, but not on connections accepted by a
 listener from `socket.create_server`.
 """
 

@@ -55,7 +55,7 @@ _T = TypeVar("_T")
 class Node(Member, CoordinationAPI):
     """A member of a cluster with a replicated store.
 
-    `async with Node("n1", directory="data", join=["10.0.0.2"], expect=3) as node: ...`
+    `async with Node("n1", directory="data", bind="0.0.0.0:7946", join=["10.0.0.2"], expect=3): ...`
 
     Args:
         name: The node's name, which must be unique in the cluster.
@@ -68,8 +68,9 @@ class Node(Member, CoordinationAPI):
         store_port: The TCP port on which a server accepts store requests and Raft messages; 0
             selects any free port. Other nodes learn the port through gossip.
         timeout: Seconds after which a request to the store fails.
-        consensus: A `raft.Config` with the timeouts and limits of Raft. The option `reuse_ids` is
-            always enabled. That is safe because a server with a new disk gets a new ID.
+        consensus: A `raft.Config` with the timeouts and limits of Raft. The option `reuse_ids`,
+            which lets a removed server rejoin with the same ID, is always enabled. Reusing an ID is
+            safe because a server with a new disk gets a new ID.
         bind: The address on which the node listens for gossip; see `Member`.
         advertise: The gossip address that other members use to reach this node; see `Member`.
         join: The addresses of existing members through which to join the cluster; see `Member`.

@@ -3,7 +3,7 @@
 A command is a call of a `@shoal.writes` method. Commands use the same Raft log and Raft client
 sessions as the key-value store. The I/O thread validates commands and filters out duplicates, but
 does not execute commands. Each object has a dedicated thread that executes its commands, so that
-slow code delays neither Raft nor the store.
+Raft and the store keep running during a slow command.
 
 | module | purpose |
 |---|---|

@@ -186,7 +186,9 @@ class Definition:
         }
 
     def find(self, function: Callable[..., Any]) -> Method:
-        """Return the `Method` that describes `function`, or the class's override of `function`.
+        """Return the `Method` that describes `function`.
+
+        If the class overrides `function`, the result describes the override.
 
         Raises:
             TypeError: The function is not a decorated method of the class.
