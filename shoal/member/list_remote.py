@@ -126,7 +126,8 @@ async def list_remote_members(
     """Return all members known to the member at an address, including failed and departed ones.
 
     The caller does not join, so the other members do not notice the request. The remote member may
-    be a Serf agent, a Consul agent or any other memberlist node.
+    be a Serf agent, a Consul agent or a plain memberlist node. Clusters that use a memberlist label
+    are not supported.
 
     Args:
         address: The member's address.

@@ -1,8 +1,8 @@
 """A member's log lines, which go to the standard `logging` logger `shoal.member`.
 
-A warning about a rejected message or member is logged once for each host and reason, so that a
-remote host cannot flood the log by repeating a message. Repeats are logged at level `DEBUG`. The
-logger remembers the latest `COMPLAINTS_MAX` pairs of host and reason.
+A warning about a rejected message is logged once for each host and reason, so that a remote host
+cannot flood the log by repeating a message. Repeats are logged at level `DEBUG`. The logger
+remembers the latest `COMPLAINTS_MAX` pairs of host and reason.
 """
 
 from __future__ import annotations
@@ -55,8 +55,7 @@ WORDS = {
 class MemberLogger(Journal):
     """Writes the events of one member to its log.
 
-    This class also implements the `Journal` interface, which the Serf agent's file classes use for
-    logging.
+    This class also implements the `Journal` interface, through which `SnapshotFile` logs.
 
     Args:
         name: The member's name.

@@ -64,7 +64,7 @@ class Member(PublicObject):
             timeout and the delay after a leave scaled to the gossip interval of `profile`.
 
     Raises:
-        ValueError, TypeError: An argument is invalid. The message names the argument.
+        ValueError, TypeError: An argument is invalid.
     """
 
     if TYPE_CHECKING:
@@ -242,7 +242,8 @@ class Member(PublicObject):
     def known(self) -> tuple[Peer, ...]:
         """All known members: the live members, and the members that failed or left recently.
 
-        `Peer.status` gives the status of each member.
+        By default, a member that failed or left stays in the list for 24 hours. `Peer.status` gives
+        the status of each member.
         """
         found: tuple[Peer, ...] = self.inspect(lambda core: core.known)
         return found
@@ -303,8 +304,7 @@ class Member(PublicObject):
             advertise: `IP` or `IP:PORT`, not a host name; None for the host's current address.
 
         Raises:
-            Refused: The new address and the tags together exceed the size limit of the member's
-                metadata.
+            Refused: The new address and the tags do not fit in one gossip packet.
         """
         await self._run(self._core.update_address(advertise))
 
@@ -318,7 +318,8 @@ class Member(PublicObject):
             payload: The event's data. The encoded event (name, payload and a small header) may have
                 at most 512 bytes, unless `limits` sets another size.
             coalesce: Whether a newer event with the same name may replace this event before
-                delivery.
+                delivery. A receiver coalesces events only if its `limits` set
+                `user_coalesce_period`.
 
         Raises:
             Refused: The event is too large, or the member is leaving.
@@ -362,12 +363,13 @@ class Member(PublicObject):
             payload: The query's data. The encoded query (name, payload, filters and a header) may
                 have at most 1024 bytes, unless `limits` sets another size.
             nodes: Query only the members with these names; None for all members.
-            tags: A regular expression for each tag name. Only members whose tag values match all of
-                the expressions are queried.
+            tags: A regular expression (RE2 syntax) for each tag name. Only members whose tag values
+                match all of the expressions are queried. An expression may match any part of the
+                value.
             timeout: Seconds to wait for responses; the default grows with the cluster's size.
 
         Raises:
-            Refused: The query is too large, or too many queries await responses or gossip.
+            Refused: The query is too large, or too many queries are open or queued for gossip.
             ValueError: `nodes` is empty.
         """
         return self._open_stream(

@@ -151,8 +151,8 @@ def limits_config(
 ) -> serfevents.Config:
     """Return a copy of `limits` that has the gossip interval of `gossip`.
 
-    If `limits` is None, the default `serfevents.Config` is used.
-    `remembers` specifies whether the member saves a snapshot file.
+    If `limits` is None, the defaults are used, except that the delay after a leave is
+    `LEAVE_ROUNDS` gossip intervals. `remembers` specifies whether the member saves a snapshot file.
     """
     if limits is None:
         limits = serfevents.Config(leave_propagate_delay=LEAVE_ROUNDS * gossip.gossip_interval)
