@@ -106,7 +106,7 @@ class FrontendNode(NodeCore):
             self._call(self.machine.force_leave, name)
 
     async def can_remove(self, raft_id: str) -> bool:
-        """Return whether the reachable voters would form a quorum without the server `raft_id`.
+        """Return whether a quorum of voters would be reachable after the removal of `raft_id`.
 
         Any server can run this check. The other voters are probed during the call, because gossip
         needs several seconds to detect a failure.
@@ -143,7 +143,7 @@ class FrontendNode(NodeCore):
             await asyncio.sleep(TRANSFER_PAUSE)
 
     def begin_change(self, request: bytes, read: Decode[T]) -> Pending[T]:
-        """Start a write, which is replicated and applied exactly once.
+        """Start a write, which is replicated and applied at most once.
 
         Args:
             request: The request.
@@ -170,7 +170,7 @@ class FrontendNode(NodeCore):
             self._service.answered(client)
 
     async def change(self, request: bytes) -> bytes:
-        """Apply a write exactly once; raises the same errors as `StoreClient.write`."""
+        """Apply a write at most once. The errors are the same as for `StoreClient.write`."""
         return await self.begin_change(request, plain)
 
     async def ask_servers(self, request: bytes) -> bytes:

@@ -25,7 +25,8 @@ class FrontendServer(ABC):
     A subclass starts its components and adds their cleanup callbacks to `_stack`.
 
     Args:
-        faults: The faults to inject between the server and its clients in tests; None for none.
+        faults: The faults to inject between the server and its clients in tests. None disables
+            fault injection.
 
     Attributes:
         node: The Shoal node that runs gossip and Raft for this server.

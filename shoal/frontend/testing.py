@@ -25,7 +25,7 @@ Make = Callable[[Path, Address, Faults], FrontendServer]
 
 
 class RunningServer:
-    """A handle that stops, restarts and injects faults into a test server on `127.0.0.1`.
+    """A test server on `127.0.0.1`, with methods to stop and restart it and to inject faults.
 
     Attributes:
         host: The server's host.

@@ -1,8 +1,8 @@
 """`MemberCore`: a cluster member that runs entirely on the event loop that starts it.
 
-Applications use `shoal.Member`. `MemberCore` owns the asyncio driver, which performs the network
-I/O, and the snapshot file. `SerfAgent`, the state machine that the driver runs, makes all decisions
-about the cluster.
+Applications use `shoal.Member`. `MemberCore` owns the snapshot file and the asyncio driver. The
+driver performs the network I/O. `SerfAgent`, the state machine that the driver runs, makes all
+decisions about the cluster.
 """
 
 from __future__ import annotations
@@ -403,7 +403,8 @@ class MemberCore(Running):
         The new tags also apply if you stop this object and start it again.
 
         Raises:
-            Refused: The encoded tags exceed 512 bytes.
+            Refused: The encoded tags exceed 512 bytes. On a store server, the reserved tag `shoal`
+                counts towards this limit.
         """
         self._call(self.machine.set_tags, check_tags(tags))
         self._tags = dict(tags)  # for a restart

@@ -194,7 +194,7 @@ class Discovery:
         """Contact the seeds periodically, because a host name may resolve to new addresses.
 
         This task passes `remember=False`, so that `SerfAgent` does not retry a failed address
-        itself. An address that failed may later belong to another cluster.
+        itself. Such a retry could reach another cluster that has since taken over the address.
         """
         member, pause, is_logged = self._member, SEARCH_PAUSE, False
         while True:

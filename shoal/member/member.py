@@ -288,7 +288,8 @@ class Member(PublicObject):
         The new tags also apply if you stop this object and start it again.
 
         Raises:
-            Refused: The encoded tags exceed 512 bytes.
+            Refused: The encoded tags exceed 512 bytes. On a store server, the reserved tag `shoal`
+                counts towards this limit.
         """
         await self._run(self._core.set_tags(tags))
 

@@ -143,7 +143,8 @@ class MemberMethods(BlockingWrapper[_Original]):
         The new tags also apply if you stop this object and start it again.
 
         Raises:
-            Refused: The encoded tags take more than 512 bytes.
+            Refused: The encoded tags exceed 512 bytes. On a store server, the reserved tag `shoal`
+                counts towards this limit.
         """
         self._run(self._original.set_tags(tags))
 
@@ -175,7 +176,8 @@ class MemberMethods(BlockingWrapper[_Original]):
                 few dozen bytes of overhead, may have at most 512 bytes, unless `limits` allows
                 more.
             coalesce: Whether a newer event with the same name may replace this event before
-                delivery.
+                delivery. A receiving `Member` coalesces events only if its `limits` sets
+                `user_coalesce_period`.
 
         Raises:
             Refused: The event is too large, or the member is leaving.
@@ -219,8 +221,9 @@ class MemberMethods(BlockingWrapper[_Original]):
             payload: The query's data. The whole encoded query, including its name and filters, may
                 have at most 1024 bytes, unless `limits` allows more.
             nodes: Query only the members with these names; None for all members.
-            tags: A regular expression for each tag name. Only members whose tag values match all of
-                the expressions are queried.
+            tags: Maps tag names to regular expressions in Go's RE2 syntax. Only members whose tag
+                values match all of the expressions are queried. An expression may match any part of
+                a value.
             timeout: Seconds to wait for responses; the default grows with the cluster's size.
 
         Raises:
