@@ -64,7 +64,7 @@ def inspect(directory: Path) -> LogSummary:
     If a crash interrupted the replacement of the store directory, the replacement is completed.
 
     Raises:
-        CannotStart: The directory has no store, its server is running, or it cannot be read.
+        CannotStart: The directory has no store or cannot be read, or its server is running.
     """
     with _using(directory) as path, closing(Directory(path)) as files:
         return _read(files, path)[0]

@@ -15,10 +15,12 @@ def above_lost_numbers(known: int) -> int:
     """Return a number above every revision or index that a lost cluster may have issued.
 
     `known` is the highest number that the lost cluster is known to have issued. The result is
-    normally the wall-clock time in microseconds. Adding a fixed amount to `known` would be unsafe,
-    because two restores of the same backup would then issue the same numbers. No cluster issues a
-    million revisions per second, so revisions grow more slowly than the time in microseconds. The
-    result is below 2**53, so JSON parsers represent it exactly.
+    normally the Unix time in microseconds. No cluster issues a million revisions per second, so
+    revisions grow more slowly than that time. The result is below 2**53, so JSON parsers represent
+    it exactly.
+
+    If the time does not exceed `known`, the result is `known + MARGIN`. That sum is only a
+    fallback, because two restores of the same backup would get the same sum.
     """
     clock = max(time.time_ns() // 1000, MARGIN)
     return clock if clock > known else known + MARGIN

@@ -42,7 +42,7 @@ def type_name(kind: type) -> str:
 def encode_exception(error: BaseException, declared: Sequence[type[Exception]]) -> bytes:
     """Encode an exception.
 
-    If the exception's arguments cannot be encoded, its message is encoded instead.
+    If the exception's arguments are too large or cannot be encoded, its message is encoded instead.
     """
     message = "(the exception has no text)"
     with suppress(Exception):
@@ -60,8 +60,9 @@ def encode_exception(error: BaseException, declared: Sequence[type[Exception]]) 
 def decode_exception(data: bytes, declared: Sequence[type[Exception]]) -> Exception:
     """Rebuild the exception that `encode_exception` encoded.
 
-    Return a `MethodFailed` if the exception's class is neither built in nor in `declared`, or if
-    the exception cannot be rebuilt.
+    An instance of a subclass of a class in `declared` is rebuilt as the declared class. Return a
+    `MethodFailed` for any other exception that is not built in, and for an exception that cannot be
+    rebuilt.
     """
     raised = decode(data, type=_Raised)
     with suppress(Exception):  # the caller's version of the class may differ

@@ -134,12 +134,14 @@ class Replicated(Generic[_T]):
                 match its annotations.
             NotDeployed: A server lacks the class or the method, or cannot execute the call for
                 another reason; nothing was executed.
-            MethodFailed: The method raised an exception that is neither built in nor listed in the
+            MethodFailed: The method raised an exception that is neither built in nor covered by the
                 decorator's `raises=`.
             ResponseTooLarge: The method ran, but its result is too large, or the server had
                 discarded the result before the call was retried.
-            NoAnswer: No server responded within the node's timeout; nothing was changed.
-            OutcomeUnknown: The timeout expired, and the command may have run or may still run.
+            NoAnswer: The cluster did not serve the call within the node's timeout; nothing was
+                changed.
+            OutcomeUnknown: The command was sent, but no result arrived. The command may have run or
+                may still run.
         """
         caller = self._caller
         found, request = caller.encode(method, args, kwargs, stale=False)

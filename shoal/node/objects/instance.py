@@ -62,8 +62,7 @@ class Header(msgspec.Struct, array_like=True):
         version: The `snapshot_version` of the class that encoded the state; 0 if no state is
             encoded, in which case the class's constructor creates the state.
         time: The Unix timestamp of the last executed command.
-        history: A checksum of the commands' results since the servers last compared checksums of
-            the object.
+        history: A checksum of the results of the commands that ran after the last divergence check.
         is_lost: Whether the state is missing because a version 0.1 server omitted it from a
             snapshot.
         results: The responses that are retained for client retries.
@@ -86,12 +85,13 @@ class Instance:
     Attributes:
         definition: The definition of the object's class; None if this server lacks the class.
         problem: Why this copy cannot execute entries; "" if there is no problem.
-        digest: The log index, the state's schema and the state's checksum at the last divergence
-            check, in which the servers compare their copies; None if no check has run.
+        digest: The tuple (log index, schema, checksum) from the last divergence check; None if no
+            check has run. In a divergence check, the servers compare their copies.
         check_duration: The time in seconds that computing the last checksum took.
         diverged_at: The log index at which a check first found that this copy differs from the
             leader's copy; 0 if no difference was found or the copies agree again.
-        snapshot_problem: Why the last snapshot or checksum failed; "" if it succeeded.
+        snapshot_problem: Why a snapshot or checksum last failed. A successful snapshot resets this
+            attribute to "".
     """
 
     def __init__(self) -> None:

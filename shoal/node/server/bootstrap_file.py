@@ -24,11 +24,11 @@ _HEAD: Final = 8
 
 
 class BootstrapFile:
-    """Persists one server's ID, cluster ID and promises to bootstrap a cluster.
+    """Persists one server's ID, cluster ID and bootstrap promises.
 
     Args:
         files: The files of the log's directory.
-        name: The member's name, for the ID of a new server.
+        name: The member's name. The ID of a new server begins with this name.
         log_id: The random ID of the server's Raft log. If the files contain the state for a
             different log, a new initial state is written.
 
