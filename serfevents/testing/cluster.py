@@ -393,14 +393,14 @@ class Cluster(Network):
         self._deaf[name] = frozenset(types)
         self._host(name).deaf = self._deaf[name]
 
-    def fire(self, name: str, event: str, payload: bytes, *, coalesce: bool = True) -> int | None:
+    def fire(self, name: str, event: str, payload: bytes, *, coalesce: bool = True) -> int:
         """Send a user event from member `name`, and return the event's Lamport time.
 
         The event is recorded in `fired`, so that `check_delivery` can verify its delivery. A paused
-        member sends the event when it resumes, and the result is None.
+        member sends the event when it resumes, and the result is 0.
         """
         if self._deferred(name, partial(self.fire, name, event, payload, coalesce=coalesce)):
-            return None
+            return 0
         before = self._event_time(name)
         ltime: int = self.call(name, "fire", event, payload, coalesce=coalesce)
         self.fired.append((self.now, name, (ltime, event, payload)))
@@ -408,16 +408,16 @@ class Cluster(Network):
             self.invariants.fired(name, ltime, before)
         return ltime
 
-    def ask(self, name: str, query: str, payload: bytes, **options: Any) -> int | None:
+    def ask(self, name: str, query: str, payload: bytes, **options: Any) -> int:
         """Send a query from the member `name`, and return the query's number.
 
         If checks are enabled, the simulation later verifies that the query finishes by its
-        deadline. A paused member sends the query when it resumes, and the result is None.
+        deadline. A paused member sends the query when it resumes, and the result is 0.
 
         The options are the same as for `SerfEvents.query`.
         """
         if self._deferred(name, partial(self.ask, name, query, payload, **options)):
-            return None
+            return 0
         timeout = options.get("timeout") or self.machine(name).default_query_timeout
         number: int = self.call(name, "query", query, payload, **options)
         if self.invariants is not None:

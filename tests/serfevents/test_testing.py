@@ -567,7 +567,7 @@ def test_a_paused_member_fires_its_event_when_it_resumes() -> None:
     made = cluster()
     made.pause("n1")
 
-    assert made.fire("n1", "deploy", b"v1") is None
+    assert made.fire("n1", "deploy", b"v1") == 0
     made.run(1.0)
     assert made.fired == []
     made.resume("n1")
@@ -581,7 +581,7 @@ def test_a_paused_member_sends_its_query_when_it_resumes() -> None:
     made = cluster()
     made.pause("n1")
 
-    assert made.ask("n1", "load", b"", timeout=1.0) is None
+    assert made.ask("n1", "load", b"", timeout=1.0) == 0
     made.run(2.0)
     made.resume("n1")
     made.run(2.0)
