@@ -183,8 +183,9 @@ class _Chart:
             lines.append(f"No order was found that includes <code>{_escape(short(label))}</code>.")
         if part.window is not None:
             states = possible_states(self._model, part.window.states)
+            which = "The shortest" if part.window.is_shortest else "An"
             lines.append(
-                f"The shortest illegal window (shaded) has "
+                f"{which} illegal window (shaded) has "
                 f"{counted(len(part.window.operations), 'operation')}; "
                 f"when it begins, the state can only be <code>{_escape(states)}</code>."
             )

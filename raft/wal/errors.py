@@ -9,7 +9,7 @@ from raft.wal.names import segment_name
 from raft.wal.records import SnapshotMarker
 
 _REMEDY: Final = (
-    "Nothing was changed. If a majority of the other voters is intact, replace this server with one"
+    "Nothing was changed. If a majority of all voters is intact, replace this server with one"
     " that has a new ID and an empty directory. Otherwise restore a backup, or accept the loss and"
     " recover the readable part with raft.wal.salvage()"
 )
