@@ -60,7 +60,7 @@ class Host(Protocol):
         """Return an error response if a request is denied; None if the request is allowed."""
 
     def cover(self, kind: int, answer: Answer) -> Answer:
-        """Return `answer` after removing any data that a remote client is not permitted to see."""
+        """Return the response to send to a remote client, which may omit a query's result."""
 
     def submit(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
         """Start a request, and return a request number that can be passed to `forget`.

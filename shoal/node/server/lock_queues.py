@@ -3,8 +3,8 @@
 Newer clients queue for a lock by writing keys to the store. Shoal 0.1 clients write no such keys,
 so each server keeps their queues in memory.
 
-When a lock becomes free, only the first waiter is notified. Otherwise each release would make every
-waiter write to the log, and all but one of those writes would fail.
+When a lock becomes free, each server notifies only its first waiter. If all waiters were notified,
+each release would make every waiter write to the log, and all but one of those writes would fail.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class LockQueues:
             reply: Called with the key's state when the client is notified.
 
         Raises:
-            TypeError, ValueError: The read or the index is malformed.
+            TypeError, ValueError: `look` or `index` is invalid.
         """
         lock = look.key, actor
         queue = self._by_lock.get(lock)

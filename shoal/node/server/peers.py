@@ -38,7 +38,8 @@ class PeerConnection(FramedConnection):
         on_lost: Called when the connection breaks.
         encrypt: Returns the TLS stream for the next connection, or None for plaintext.
         on_failed: Called when the server could not be reached. The arguments are the server's
-            address, the seconds since the first consecutive failure, and the reason.
+            address, the number of seconds for which the server has been unreachable, and the
+            reason.
 
     Attributes:
         dropped: The number of frames that could not be sent.
@@ -104,8 +105,8 @@ class PeerConnection(FramedConnection):
     def _give_up(self) -> None:
         """Cancel the current connection attempt, and drop the frames that were queued for it.
 
-        This method does the cleanup, because a task that is cancelled before it starts runs no
-        `finally` block.
+        The cleanup cannot be left to the attempt's task, because a task that is cancelled before it
+        starts runs no `finally` block.
         """
         attempt, self._attempt = self._attempt, None
         if attempt is not None:

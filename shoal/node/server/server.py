@@ -416,7 +416,11 @@ class StoreServer:
         return self._store.replica.refuse(kind, data)
 
     def cover(self, kind: int, answer: Answer) -> Answer:
-        """Return `answer` after removing any data that a remote client is not permitted to see."""
+        """Return the response to send to a remote client.
+
+        The response is `answer`, except that the result of a blocking query is omitted if
+        `Replica.tells_waiting` is false.
+        """
         is_covered = kind == RequestKind.WAIT and not self._store.replica.tells_waiting
         return Done(b"") if is_covered and isinstance(answer, Done) else answer
 

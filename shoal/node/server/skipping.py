@@ -1,12 +1,12 @@
 """Ensures that a recovered cluster never reuses a revision or an ID of the lost cluster.
 
 The lost cluster is the cluster as it was before `shoal store recover`, including the servers whose
-data is gone. Revisions, fencing tokens, zxids and the IDs of sessions and leases all derive from
-the log index or the store's index. Advancing these indexes requires applying the log, which Shoal,
-etcd, Consul and ZooKeeper servers each do differently. `shoal store recover` cannot determine which
-kind of server owns a directory, so the command writes a marker file and leaves this work to the
-server. At the next start, the server applies its whole log, advances the store to a much higher
-index, and replaces the log with a snapshot at that index.
+data is gone. Revisions, fencing tokens, zxids and the generated IDs of sessions and leases derive
+from the log index or the store's index. Advancing these indexes requires applying the log. A `Node`
+and Shoal's etcd, Consul and ZooKeeper servers each apply the log differently. `shoal store recover`
+cannot determine which kind of server owns a directory, so the command writes a marker file and
+leaves this work to the server. At the next start, the server applies its whole log, advances the
+store to a much higher index, and replaces the log with a snapshot at that index.
 """
 
 from __future__ import annotations

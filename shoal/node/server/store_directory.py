@@ -1,10 +1,11 @@
 """Opens a server's `store` directory, and handles damage to the directory.
 
 A server whose log has lost data must never vote under its old ID again, because the lost data may
-include acknowledged entries or a vote. If the other voters form a majority, the damaged directory
-is renamed and the server continues under a new ID with an empty log. Like any server with a new
-disk, the server then rejoins as a learner, and does not vote until it has caught up. If the other
-voters do not form a majority, the server does not start. No file is deleted in either case.
+include acknowledged entries or a vote. In a cluster of three or more voters, the other voters form
+a majority, so the damaged directory is renamed and the server continues under a new ID with an
+empty log. Like any server with a new disk, the server then rejoins as a learner, and does not vote
+until it has caught up. In a smaller cluster, the server does not start. The damaged files are kept
+in either case.
 
     store/             the log and the bootstrap state
     store.new/         a replacement that is being written
