@@ -2,9 +2,9 @@
 
 With certificates, both sides of a connection authenticate each other. Servers of older Shoal
 versions support only plaintext. To support rolling upgrades, a node connects to an older server in
-plaintext, and accepts plaintext from known members while gossip lists an older server as alive. The
-gossiped information can be trusted, because gossip is encrypted. Once all voters support TLS,
-plaintext between servers is disabled permanently; see `is_sealed`.
+plaintext, and accepts plaintext from known members while gossip lists an older server as alive.
+This fallback applies only if gossip is encrypted, because unencrypted gossip cannot be trusted.
+Once all voters support TLS, plaintext between servers is disabled permanently; see `is_sealed`.
 """
 
 from __future__ import annotations

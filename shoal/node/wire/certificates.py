@@ -234,7 +234,7 @@ def _authority(key: bytes) -> x509.Certificate:
 
 
 def _signed_by(key: bytes) -> tuple[x509.Certificate, Ed25519PrivateKey]:
-    """Return a new certificate signed by the CA of a cluster key, and its private key."""
+    """Return a new certificate and its private key; the CA derived from `key` is the issuer."""
     own, authority = Ed25519PrivateKey.generate(), _private(key)
     issuer = _name(authority.public_key())
     subject = _name(own.public_key())

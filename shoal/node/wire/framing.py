@@ -67,9 +67,9 @@ class FrameParser:
     def feed(self, data: bytes) -> Iterator[bytes]:
         """Add received bytes, and yield the body of each frame that they complete.
 
-        A change of `limit` during the iteration applies from the next frame. The change must take
-        effect so early because a large request may arrive in the same `data` as the handshake that
-        raises the limit.
+        A change of `limit` during the iteration applies from the next frame. This matters because
+        the handshake raises the limit, and a large request may follow the handshake in the same
+        `data`.
 
         Raises:
             WireError: A frame is too long.

@@ -3,7 +3,7 @@
 This module defines the encoding and does no I/O. Every frame is a length (4 bytes, big-endian) and
 a body; see `framing`.
 
-    greeting   version, role ("server" or "client"), id, cluster: the first frame of a connection
+    handshake  version, role ("server" or "client"), id, cluster: the first frame of a connection
     message    a Raft message in the format of `raft.codec`; there is no reply
     request    kind (1 byte), number (8 bytes), data
     reply      kind (1 byte), number (8 bytes), data; replies may arrive in any order

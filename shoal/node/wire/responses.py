@@ -48,10 +48,13 @@ class Opened(_Answer):
 
 
 class Done(_Answer):
-    """The response to a request that was executed; a write was applied exactly once.
+    """The response to a request that was executed.
+
+    If the request is a write, the write was applied exactly once.
 
     Attributes:
-        result: The result, as `kvstore.encode_result` encodes it; b"" if there is no result.
+        result: The encoded result; b"" if there is no result. The encoding depends on the request.
+            The result of a store command is encoded by `kvstore.encode_result`.
     """
 
     __slots__ = __match_args__ = ("result",)

@@ -4,7 +4,8 @@
     watch    every change to a key range after a position in the history, in order
 
 A server keeps no state between requests. Each request contains its starting position and gets one
-response with the changes since then, so any server can continue a watch.
+response with the changes since then, so a watch can continue at any server that still has those
+changes.
 """
 
 from __future__ import annotations
