@@ -92,7 +92,7 @@ def add_place(parser: argparse.ArgumentParser) -> None:
 def natural(text: str) -> int:
     """Parse a non-negative integer."""
     if not text.isdecimal():
-        raise argparse.ArgumentTypeError(f"{text!r} is not a non-negative number")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a non-negative integer")
     if len(text) > 18:  # the store's numbers have 63 bits
         raise argparse.ArgumentTypeError(f"{text} is too large")
     return int(text)

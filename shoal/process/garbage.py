@@ -11,8 +11,9 @@ def collect_less_often() -> None:
     All existing objects, such as imported modules, are excluded from future collections. The
     collection threshold is raised to 10,000 new objects.
 
-    With the default threshold (700 objects before Python 3.13), a server scans its requests in
-    flight many times, although reference counting frees nearly all of the request objects.
+    With the default threshold (700 objects before Python 3.13), the collector repeatedly scans the
+    objects of requests that are in flight. That work is wasted, because reference counting frees
+    nearly all of those objects.
     """
     gc.collect()
     gc.freeze()

@@ -1,6 +1,6 @@
 """Stores one server's Raft log in a directory, using `raft.wal.WalStorage` on real files.
 
-This module implements the directory lock and the operations of `raft.wal.Files`. `WalStorage`
+This module locks the directory, and implements the operations of `raft.wal.Files`. `WalStorage`
 decides which files are written, synced and deleted, and is tested on a simulated disk that loses
 unsynced data. All calls block, so run them in a separate thread.
 
@@ -47,7 +47,7 @@ class LogDirectory(WalStorage):
     """A server's Raft write-ahead log, stored in a directory on disk.
 
     After an error, the object must not be used again, because a failed sync may have lost data.
-    Reopen the directory instead, in this process or another.
+    Close the object, and then reopen the directory in this process or another.
 
     Args:
         path: A directory dedicated to the log; created if it doesn't exist.
@@ -107,7 +107,7 @@ class Directory(Files):
 
     After a crash, a file may end with zeros from preallocated space. A crash that loses unsynced
     data can leave trailing zeros even without preallocation, so readers must tolerate them in any
-    case. After a clean close, files contain no preallocated zeros.
+    case. `close` truncates the unused space that this object preallocated.
 
     Args:
         path: The directory; created if it doesn't exist.

@@ -242,7 +242,10 @@ class Items(PublicObject, Generic[_T]):
         return await anext(self._items)
 
     def close(self) -> None:
-        """End the iteration, and wake any waiting thread. Any thread may call this method."""
+        """End the iteration, and wake any waiting thread. Any thread may call this method.
+
+        Items that are already buffered may still be delivered.
+        """
         self._items.close()
 
     def __enter__(self) -> Self:

@@ -77,7 +77,8 @@ class MemberMethods(BlockingWrapper[_Original]):
     def known(self) -> tuple[Peer, ...]:
         """All known members: the live members, and the members that failed or left recently.
 
-        `Peer.status` gives the status of each member.
+        By default, a member that failed or left stays in the list for 24 hours. `Peer.status` gives
+        the status of each member.
         """
         return self._call(lambda: self._original.known)
 
@@ -157,11 +158,10 @@ class MemberMethods(BlockingWrapper[_Original]):
         agents, leave and start a new member instead.
 
         Args:
-            advertise: `HOST` or `HOST:PORT`; None for the host's current address.
+            advertise: `IP` or `IP:PORT`, not a host name; None for the host's current address.
 
         Raises:
-            Refused: The new address and the tags together exceed the size limit of the member's
-                metadata.
+            Refused: The new address and the tags do not fit in one gossip packet.
         """
         self._run(self._original.update_address(advertise))
 
@@ -274,7 +274,7 @@ class Member(MemberMethods[member.Member]):
             `profile`.
 
     Raises:
-        ValueError, TypeError: An argument is invalid. The message names the argument.
+        ValueError, TypeError: An argument is invalid.
     """
 
     def __init__(

@@ -196,11 +196,14 @@ class StoreMethods(BlockingWrapper[_Original]):
         `shoal.sync` cannot be interrupted. Instead, `is_held` becomes false, and exiting the block
         raises `LockLost`.
 
+        A client that connects to etcd locks no key. Instead, each contender writes its own key
+        under `NAME/`, and that key stores `value`.
+
         Args:
-            name: The name of the lock, which is also the store key that is locked.
+            name: The name of the lock. On a Shoal store, the key with this name is locked.
             ttl: Seconds after which the lock of a dead holder is freed; at least 1.
-            value: The key's value while the lock is held. By default, an existing key keeps its
-                value. If the lock has to create the key, the default value is this node's name.
+            value: The locked key's value while the lock is held. By default, an existing key keeps
+                its value. If the lock has to create the key, the default value is this node's name.
             timeout: Seconds to wait on entering a `with` block before `LockTimeout` is raised; 0
                 for a single attempt.
             shared: Whether to acquire a shared (read) lock, which several clients can hold
@@ -280,9 +283,9 @@ class StoreMethods(BlockingWrapper[_Original]):
         Args:
             prefix: The key prefix to mirror. The mapping's keys are full keys, including the
                 prefix.
-            decode: A function that converts a value, such as `json.loads`. If the function raises
-                an exception, the view omits the key, logs the failure, and lists the key in its
-                `errors` attribute.
+            decode: A function, such as `json.loads`, that decodes each value. If the function
+                raises an exception, the view omits the key, logs the failure, and lists the key in
+                its `errors` attribute.
         """
         return View(self, self._original.view(prefix, decode=decode))
 
@@ -292,7 +295,7 @@ class StoreMethods(BlockingWrapper[_Original]):
         The counter is stored as a decimal number. A missing key is treated as 0.
 
         Raises:
-            ValueError: The key's value is not a number, or the sum needs more than 64 bits.
+            ValueError: The key's value is not an integer, or the sum needs more than 64 bits.
             OutcomeUnknown: The counter may or may not have been incremented.
         """
         return self._run(self._original.increment(key, by))
