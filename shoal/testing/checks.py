@@ -128,7 +128,7 @@ class Checks:
             )
 
     async def check_copies(self, *, timeout: float | None = None, within: float = 30.0) -> None:
-        """Assert that the replicas of all `shoal.Node` servers become identical.
+        """Assert that the replicas of all running `shoal.Node` servers become identical.
 
         Args:
             timeout: Virtual seconds to wait for the replicas to become identical; 30 by default.
@@ -183,16 +183,19 @@ class Checks:
         `ends`, or until the process dies. A process does not count as a holder while it is paused,
         or in the first 0.1 s after it acquires the resource. A process also does not count in the
         first 0.1 s after it resumes, because the process needs time to notice that it lost a lock
-        during the pause. If both patterns have a capture group, mutual exclusion is also checked
-        between the threads and tasks of each process.
+        during the pause.
+
+        If both patterns have a capture group, mutual exclusion is also checked between the threads
+        and tasks of each process. For this check, the thread or task that prints the `begins` line
+        must also print the `ends` line.
 
         Args:
             begins: Matches the line that reports the acquisition of a resource, such as
                 `r"leads (\w+)"` or `"leads"`. If the pattern has a capture group, the group must
                 capture the resource's name, not the holder's name.
             ends: Matches the line that reports the release of a resource. Print the line before the
-                lock is released. Use a `finally` clause inside the lock's `async with` block,
-                because the `async with` block is cancelled when the lock is lost.
+                lock is released. Use a `finally` clause inside the lock's `async with` block, so
+                that the line is also printed when the loss of the lock cancels the block.
             step: Seconds for which two processes may hold the same resource without failing the
                 check. If the program detects a lost lock by checking `lock.is_held` before each
                 unit of work, pass the duration of the longest unit of work.
@@ -225,8 +228,8 @@ class Checks:
 
         Args:
             most: The maximum number of concurrent activities.
-            begins: Matches the start of one activity, such as `r"begins (\w+)"`. If the pattern has
-                no group, each process counts as at most one activity.
+            begins: Matches the start of one activity, such as `r"begins (\w+)"`. The first capture
+                group, or else the whole match, identifies the activity within its process.
             ends: Matches the end of the same activity.
             step: Seconds for which the limit may be exceeded; see `check_one_holder`.
         """

@@ -98,25 +98,27 @@ class Cluster(Checks):
 
         A process is restarted if it is killed, exits with a non-zero code, or raises an error that
         a fault can cause. Those errors are `ShoalError`, `OSError` (which includes `TimeoutError`),
-        `CancelledError`, and the network errors of asyncio and common HTTP libraries. Any other
-        exception fails the test. The test also fails if the program is in a crash loop or raises
-        `SystemExit(2)`, which signals a rejected command line. The programs keep running after this
-        method has returned.
+        `CancelledError`, and the connection errors of asyncio, `http.client`, aiohttp, AnyIO,
+        HTTPX and websockets. Any other exception fails the test. The test also fails if the program
+        is in a crash loop or raises `SystemExit(2)`, which signals a rejected command line. The
+        programs keep running after this method has returned.
 
         If the test calls `run` again with the same program, that program keeps running. If the test
         passes a different program, the new program replaces the running program.
 
         Args:
-            main: An async or blocking function. Each process imports its own copy of the program.
+            main: An async or blocking function. Each process imports its own copy of the program's
+                modules. The processes share the modules instead if `main` is defined in the test's
+                module, or is a nested function or a bound method.
             virtual_minutes: The duration of the run, in minutes of virtual time. The last 30
                 seconds have no faults.
             arguments: A function that takes a host and returns the arguments of `main` on that
                 host. The host has a `name`, an IP `address`, a `directory`, `peers` (the names of
                 the other hosts) and `others` (the addresses that a `Node` joins). The arguments are
                 also put in `sys.argv`. A function with the signature `main(argv)` receives the
-                arguments as one list. By default, a parameter of `main` called `name` receives the
-                host's name, `address` or `bind` receives the host's address as `IP:7946`, and
-                `others` or `join` receives the other hosts' addresses.
+                arguments as one list. By default, the parameter names of `main` determine the
+                arguments. `name` receives the host's name. `address` or `bind` receives the host's
+                address as `IP:7946`. `others` or `join` receives the other hosts' addresses.
             environment: A function that takes a host and returns additional environment variables
                 for the host's processes.
             merge_stderr: Treat lines on standard error, where `logging` writes by default, as
