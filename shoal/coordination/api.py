@@ -57,7 +57,8 @@ class CoordinationAPI(KeyValueAPI):
 
         Args:
             name: The name of the lock. On a Shoal store, the key with this name is locked.
-            ttl: Seconds after which the lock of a dead holder is freed; at least 1.
+            ttl: Seconds after which a dead holder loses the lock; at least 1. A Shoal store then
+                waits up to another `ttl / 4` seconds before it grants the lock again.
             value: The locked key's value while the lock is held. By default, an existing key keeps
                 its value. If the lock has to create the key, the default value is this node's name.
             timeout: Seconds to wait on entering a `with` block before `LockTimeout` is raised; 0
@@ -142,7 +143,7 @@ class CoordinationAPI(KeyValueAPI):
 
         Args:
             name: The name of the queue. The queue uses the keys under `NAME/jobs/` and
-                `NAME/claims/`.
+                `NAME/claims/`, and on etcd also under `NAME/workers/`.
             ttl: Seconds after which the job of a dead worker is available again; at least 1.
         """
         return Queue(self._backend, check_name("queue", name), check_ttl(ttl))

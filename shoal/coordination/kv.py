@@ -217,7 +217,8 @@ class KeyValueAPI:
     ) -> Result:
         """Wait until the result of a read may have changed, and then execute the read.
 
-        This method is the equivalent of Consul's blocking queries.
+        This method is the equivalent of Consul's blocking queries. On etcd, the method raises
+        `Refused`.
 
         Args:
             command: The read command.

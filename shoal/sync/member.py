@@ -39,7 +39,7 @@ class Responses(Items[QueryAnswered]):
 
     @property
     def outcome(self) -> QueryFinished | None:
-        """How many members were queried and how many responded; None until the query finishes."""
+        """The numbers of expected and received responses; None until the query has finished."""
         return self._responses.outcome
 
 
@@ -58,7 +58,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         The state machine runs on the background thread, so use `inspect` for a consistent read.
 
         Raises:
-            RuntimeError: The member was not started, or was stopped through this object.
+            RuntimeError: The member was not started, or the application has stopped it.
             NotRunning: The member has stopped for another reason.
         """
         return self._call(lambda: self._original.machine)
@@ -196,8 +196,8 @@ class MemberMethods(BlockingWrapper[_Original]):
     def events(self, *, limit: int = EVENTS_MAX) -> Items[Event]:
         """Return an iterator over future events; see `shoal.member.streams.Events`.
 
-        The stream ends when this member has left. The stream raises `NameTaken` if this member
-        loses a name conflict with another member.
+        The iterator ends when this member leaves or is closed. The iterator raises `NameTaken` if
+        this member loses a name conflict with another member.
 
         Args:
             limit: The maximum number of buffered events. Beyond this limit, the oldest events are
@@ -227,7 +227,7 @@ class MemberMethods(BlockingWrapper[_Original]):
             timeout: Seconds to wait for responses; the default grows with the cluster's size.
 
         Raises:
-            Refused: The query is too large, or too many queries are open or in flight.
+            Refused: The query is too large, or too many queries are open or queued for gossip.
             ValueError: `nodes` is empty.
         """
         return Responses(
@@ -270,8 +270,8 @@ class Member(MemberMethods[member.Member]):
             rejoin the cluster after a restart.
         profile: The name of a timing preset, or a `memberlist.Config`. The presets are `lan`, `wan`
             and `local` (all members on one host).
-        limits: The limits on events and queries. The default is Serf's limits, with times scaled to
-            `profile`.
+        limits: The limits on events and queries. The default is Serf's limits, with the query
+            timeout and the delay after a leave scaled to the gossip interval of `profile`.
 
     Raises:
         ValueError, TypeError: An argument is invalid.

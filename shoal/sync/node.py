@@ -37,9 +37,9 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         directory: The directory for this node's replica of the store. A node with a directory is a
             server. A node without a directory is a client of the servers.
         expect: Number of servers needed to bootstrap a new cluster. Use the same value on every
-            server. The value must be more than half of the servers you start. By default, a server
-            without `join` bootstraps a single-server cluster, and a server with `join` waits to be
-            added to an existing cluster.
+            server. The value must be more than half of the servers you start, or two separate
+            clusters can form. By default, a server without `join` bootstraps a single-server
+            cluster, and a server with `join` waits to be added to an existing cluster.
         store_port: The TCP port on which a server accepts store requests and Raft messages; 0
             selects any free port. Other nodes learn the port through gossip.
         timeout: Seconds after which a request to the store fails.
@@ -50,8 +50,8 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         advertise: The gossip address that other members use to reach this node; see `Member`.
         join: The addresses of existing members through which to join the cluster; see `Member`.
         tags: The node's gossip tags; see `Member`. The tag name `shoal` is reserved.
-        key: The cluster's gossip encryption key; see `Member`. The key also encrypts and
-            authenticates the connections to the store.
+        key: The cluster's gossip encryption key; see `Member`. Unless `tls` is given, the key also
+            encrypts and authenticates the connections to the store.
         profile: The gossip timing profile; see `Member`.
         limits: The `serfevents.Config` for events and queries; see `Member`.
         tls: Certificates for connections to the store, instead of the certificates derived from
@@ -109,7 +109,7 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         """The node's `NodeMachine`, for reading gossip and Raft state directly; see `inspect`.
 
         Raises:
-            RuntimeError: The node was not started, or was stopped through this object.
+            RuntimeError: The node was not started, or the application has stopped it.
             NotRunning: The node has stopped for another reason.
         """
         return self._call(lambda: self._original.machine)

@@ -133,8 +133,8 @@ class Barrier(_Blocking[barrier.Barrier]):
     def wait(self, timeout: float | None = None) -> None:
         """Wait until `parties` callers are waiting, including this one.
 
-        A caller that times out, is cancelled or dies is no longer counted. The other callers
-        continue to wait.
+        A caller that times out or is interrupted is no longer counted. A caller that dies is
+        counted until the barrier's `ttl` expires. The other callers continue to wait.
 
         Raises:
             TimeoutError: Too few parties arrived within `timeout` seconds.
@@ -154,8 +154,8 @@ class Registration(_Blocking[registration.Registration]):
     def is_registered(self) -> bool:
         """Whether the key is currently registered for this process.
 
-        The property is false while the key is missing. The property is also false if the store has
-        been unreachable for so long that the key may have expired.
+        The property is false while the key is missing or belongs to another process. The property
+        is also false if the store has been unreachable for so long that the key may have expired.
         """
         return self._original.is_registered
 

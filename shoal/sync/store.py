@@ -171,7 +171,8 @@ class StoreMethods(BlockingWrapper[_Original]):
     ) -> Result:
         """Wait until the result of a read may have changed, and then execute the read.
 
-        This method is the equivalent of Consul's blocking queries.
+        This method is the equivalent of Consul's blocking queries. On etcd, the method raises
+        `Refused`.
 
         Args:
             command: The read command.
@@ -191,17 +192,17 @@ class StoreMethods(BlockingWrapper[_Original]):
     ) -> Lock:
         """Return a cluster-wide lock that is granted in request order.
 
-        The lock is reusable, and tasks or threads may share it, but it is not reentrant. If the
-        lock is lost, an `async with` block is cancelled and raises `LockLost`. A `with` block of
-        `shoal.sync` cannot be interrupted. Instead, `is_held` becomes false, and exiting the block
-        raises `LockLost`.
+        The lock is reusable, and threads may share it, but it is not reentrant. If the lock is
+        lost, the `with` block is not interrupted. Instead, `is_held` becomes false, and exiting the
+        block raises `LockLost`.
 
         A client that connects to etcd locks no key. Instead, each contender writes its own key
         under `NAME/`, and that key stores `value`.
 
         Args:
             name: The name of the lock. On a Shoal store, the key with this name is locked.
-            ttl: Seconds after which the lock of a dead holder is freed; at least 1.
+            ttl: Seconds after which a dead holder loses the lock; at least 1. A Shoal store then
+                waits up to another `ttl / 4` seconds before it grants the lock again.
             value: The locked key's value while the lock is held. By default, an existing key keeps
                 its value. If the lock has to create the key, the default value is this node's name.
             timeout: Seconds to wait on entering a `with` block before `LockTimeout` is raised; 0
@@ -253,7 +254,7 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Args:
             name: The name of the queue. The queue uses the keys under `NAME/jobs/` and
-                `NAME/claims/`.
+                `NAME/claims/`, and on etcd also under `NAME/workers/`.
             ttl: Seconds after which the job of a dead worker is available again; at least 1.
         """
         return Queue(self, self._original.queue(name, ttl=ttl))
