@@ -1,7 +1,8 @@
 """The `socket` and `select` modules inside a simulation.
 
 `socket.socket()` returns a `SimulatedSocket`, which has no real descriptor and therefore cannot
-reach a real address. asyncio and blocking libraries run unchanged on these sockets.
+reach a real address. asyncio and libraries that use blocking TCP or UDP sockets run unchanged. Unix
+sockets and `ssl.SSLSocket` are not simulated.
 """
 
 from __future__ import annotations
@@ -96,7 +97,10 @@ async def _ready(endpoints: dict[Endpoint, int], timeout: float | None) -> bool:
 
 
 class SimulatedSocket(socket.socket):
-    """A TCP or UDP socket of a simulated process. IPv6 addresses map to the host's IPv4 address."""
+    """A TCP or UDP socket of a simulated process.
+
+    The simulated network uses IPv4. An IPv6 socket can use `::`, `::1` and IPv4-mapped addresses.
+    """
 
     def __init__(
         self,
@@ -499,7 +503,7 @@ class _Poll:
 
 
 def _subclass_init(self: socket.socket, *args: Any, **options: Any) -> None:
-    """Replace `socket.socket.__init__`; in a simulation, raise `CannotSimulate`.
+    """The replacement for `socket.socket.__init__`; raises `CannotSimulate` in a simulation.
 
     In a simulation, only subclasses such as `ssl.SSLSocket` reach this function. Their instances
     would own a real file descriptor.

@@ -21,7 +21,7 @@ class Running:
 
     Attributes:
         world: The simulation's `World`; None between simulations.
-        rng: The source of all randomness that programs see.
+        rng: The generator behind the simulated `os.urandom` and the default seeds of `random`.
         key: Random bytes that salt the simulated `hash()`, so that hashes differ between seeds.
     """
 

@@ -1,7 +1,8 @@
 """Installs the replacements of the standard library for the duration of one simulation.
 
 Each replacement calls the original function if the caller is not part of a simulated process. While
-a library is imported, all patches are removed, so that no library keeps a replacement afterwards.
+a library is being imported, all patches are removed, so that no library keeps a replacement
+afterwards.
 """
 
 from __future__ import annotations
@@ -123,7 +124,7 @@ def simulated(world: World, rng: Random, listener: Listener) -> Iterator[None]:
 
     Args:
         world: The simulation.
-        rng: The source of all randomness that programs see.
+        rng: The generator behind the simulated `os.urandom` and the default seeds of `random`.
         listener: Receives the output of the programs.
     """
     with ExitStack() as stack:

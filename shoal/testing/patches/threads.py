@@ -221,7 +221,7 @@ def _substitute(lock: object) -> object:
 
 
 def _get(cached: Any, instance: object, owner: type | None = None) -> Any:
-    """Replace `cached_property.__get__`, so that the property uses a simulated lock.
+    """The replacement for `cached_property.__get__`; makes the property use a simulated lock.
 
     Only Python versions before 3.12 use a lock in `cached_property`.
     """

@@ -35,7 +35,7 @@ class FixtureSnapshot:
     Args:
         things: The objects to record, such as a test's fixtures. The snapshot also follows
             references through collections, closures, mocks and user-defined objects, but not
-            through other objects of libraries.
+            through instances of other library classes.
     """
 
     def __init__(self, things: Iterable[object]) -> None:

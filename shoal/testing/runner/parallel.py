@@ -73,7 +73,7 @@ def check_all(
 
 
 def _processes(seeds: int) -> int:
-    """Return the number of processes to use; 1 if forking is unsafe or disabled."""
+    """Return the number of processes to use; 1 if forking is unsafe or pytest-xdist is in use."""
     is_safe = sys.platform == "linux" and threading.active_count() == 1
     if not is_safe or "PYTEST_XDIST_WORKER" in os.environ:  # xdist already uses every core
         return 1
