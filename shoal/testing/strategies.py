@@ -1,6 +1,6 @@
 r"""Hypothesis strategies that generate and shrink injected faults and client calls.
 
-This is the only module of `shoal.testing` that needs `hypothesis`, and no other module imports it.
+This module requires the `hypothesis` package. The rest of `shoal.testing` works without Hypothesis.
 
     async def take(node, stock):
         ...
@@ -221,7 +221,7 @@ def scenarios(
         faults_max: The maximum number of faults.
 
     Raises:
-        ValueError: `virtual_minutes` is less than 0.75, which leaves no time for faults.
+        ValueError: `virtual_minutes` is less than 0.75, which leaves too little time for faults.
     """
     seconds = 60 * virtual_minutes
     if seconds < sum(CALM) + 5.0:
@@ -240,7 +240,7 @@ def scenarios(
 def _bearable(drawn: list[Fault]) -> tuple[Fault, ...]:
     """Sort faults by time, and omit each disk loss within `ALONE` seconds of another fault.
 
-    A disk loss that close to another fault could lose data that a quorum had committed.
+    Together with another fault, a disk loss could destroy committed data.
     """
 
     def is_alone(disk: Fault) -> bool:

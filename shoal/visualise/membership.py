@@ -50,7 +50,7 @@ def refutation(director: Director) -> None:
 
 
 def lifeguard(director: Director) -> None:
-    """Delay all input to one member, with and without Lifeguard."""
+    """Repeatedly delay all packets to and from one member, with and without Lifeguard."""
     for title, options in (("with Lifeguard", {}), ("without Lifeguard", WITHOUT_LIFEGUARD)):
         cluster = director.membership(title, **options)
         for _ in range(5):

@@ -55,7 +55,8 @@ def _part(name: str) -> str:
 def _film(film: Film) -> Record:
     """Convert a replay to the JSON structure that the page's JavaScript reads.
 
-    Each distinct caption is stored once in `words`, and records refer to the caption by its index.
+    Each distinct sentence from `explain` is stored once in `words`, and records refer to the
+    sentence by its index.
     """
     words: dict[str, int] = {}
     stages = [_stage(stage, words) for stage in film.stages]

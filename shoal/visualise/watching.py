@@ -57,7 +57,8 @@ def filmed(cluster: Any, path: str | PathLike[str], *, last: float = LAST) -> It
     Args:
         cluster: A simulated cluster of `raft`, `memberlist` or `serfevents`.
         path: The path of the HTML file, which is written only after a failure.
-        last: How many seconds before the failure the page shows.
+        last: How many seconds before the failure the page shows. The page is also limited to the
+            last 60,000 trace records.
     """
     records: deque[Record] = deque(maxlen=RECORDS_MAX)
     tracer = record_cluster(cluster, records.append)

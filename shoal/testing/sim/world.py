@@ -49,7 +49,7 @@ class Request:
         self.is_over = self.is_broken = False
 
     def is_open(self) -> bool:
-        """Return whether the request can still receive a response.
+        """Return whether a response to the request could be delivered now.
 
         The client and the server must be running and able to reach each other, the server must not
         be paused, and the response must not have been lost.
@@ -108,7 +108,8 @@ class World:
         shared_files: The files outside the hosts' directories that programs have written.
         on_write: Called with a server's name before the server responds to a write. The response is
             lost if the callback returns True.
-        on_applied: Called with a client's name before the response to its applied write is sent.
+        on_applied: Called with a client's name after the client's write has been applied, and
+            before the response is sent.
     """
 
     cores = {  # noqa: RUF012 - never changed
