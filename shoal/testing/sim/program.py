@@ -80,7 +80,7 @@ def fresh(main: Callable[..., Any], modules: Modules) -> Callable[..., Any]:
     """Import fresh copies of the program's modules, and return `main` as defined in those copies.
 
     Three kinds of callables are returned unchanged: functions of the test's module, functions that
-    no module exposes by name, and bound methods.
+    no module exposes by name, and methods that are bound to an instance.
     """
     if isinstance(main, partial):
         function = fresh(main.func, modules)
@@ -100,7 +100,11 @@ def fresh(main: Callable[..., Any], modules: Modules) -> Callable[..., Any]:
 
 
 def call(main: Callable[..., Any], given: Sequence[Any]) -> Any:
-    """Call `main` with `given`; if `main` has no parameters, it reads `sys.argv` instead."""
+    """Call `main` with the arguments `given`, in the form that the signature of `main` requires.
+
+    A function such as `main(argv)` receives the command line as one list. A `click` or `typer`
+    command, or a function without parameters, is called without arguments and can read `sys.argv`.
+    """
     taken = signature(main)
     first = next(iter(taken.parameters.values()), None)
     if first is not None and given and isinstance(given[0], str):

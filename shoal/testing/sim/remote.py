@@ -2,7 +2,8 @@
 
 Each cluster has three servers, which run on separate hosts from the program. A cluster starts when
 a program first connects to it. About half of the faults that crash, pause or partition a host at a
-planned time also affect one of these servers. Faults that a program's action triggers do not.
+planned time also affect one of these servers. A power cut of all hosts always kills all three
+servers. A fault that is triggered by a program's action is not extended to these servers.
 """
 
 from __future__ import annotations

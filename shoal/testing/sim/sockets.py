@@ -177,7 +177,8 @@ class Endpoint:
         remote: The peer's address after `connect`.
         error: The pending error number, or 0.
         watchers: Called whenever the socket's readiness may have changed.
-        is_shared: Whether other sockets may bind the same port (IPv6 or `SO_REUSEPORT`).
+        is_shared: Whether other sockets may bind the same port. This is true for an IPv6 socket,
+            and for a socket with `SO_REUSEPORT`.
     """
 
     def __init__(self, sockets: Sockets, host: Any, process: Process) -> None:

@@ -174,7 +174,11 @@ class Supervisor:
     # --- failures that the program does not report itself
 
     def check_tasks(self, process: Process, age: float) -> None:
-        """Report each task exception that the process has not retrieved within `age` seconds."""
+        """Report each task exception that the process has not retrieved within `age` seconds.
+
+        Nothing is reported if the process is paused, or has set an exception handler on its event
+        loop.
+        """
         world = self._world
         if world.loop.is_ending or process.is_paused or process.handler is not None:
             return
