@@ -110,8 +110,8 @@ def verify(seeds: Sequence[Coverage]) -> None:
         )
     if not any(seed.injected for seed in seeds):
         warnings.warn(
-            "the test passed without any fault: faults start 10 to 15 s into a run and stop 30 s "
-            "before its end, so use `virtual_minutes=1` or more",
+            "the test passed without any fault: the main faults start 10 to 15 s into a run and "
+            "stop 30 s before its end, so use `virtual_minutes=1` or more",
             NoFaultsWarning,
             stacklevel=4,
         )

@@ -159,7 +159,8 @@ def source_line() -> str:
 def record_origin(work: Coroutine[Any, Any, Any], context: Context) -> None:
     """Store in a new task's context which call and source line of the program created the task.
 
-    The task's own stack does not contain the program's frames.
+    This is done only for a task that runs one of Shoal's coroutines, because the stack of such a
+    task does not contain the program's frames.
     """
     code = getattr(work, "cr_code", None)
     if code is None or not code.co_filename.startswith(_SHOAL):

@@ -188,7 +188,7 @@ class Disk:
         listing[name], file.entry = file, (listing, name)
 
     def _listing(self, folder: Path) -> dict[str, _File]:
-        """Return the entries of `folder` that would survive a power cut, as files by name."""
+        """Return the files in `folder` that would survive a power cut, keyed by name."""
         inode = folder.stat().st_ino
         if inode not in self._listings:
             self._listings[inode] = {}
@@ -262,7 +262,7 @@ def _inode(path: Path) -> int | None:
 
 
 def _torn(file: _File, rng: Random) -> bytes:
-    """Return a file's content if only a prefix of its unsynced changes reached the disk."""
+    """Return a file's content after a torn write, which keeps a prefix of the unsynced changes."""
     old, new = b"" if file.is_truncated else file.durable, file.link.read_bytes()
     same = len(old) if new.startswith(old) else len(os.path.commonprefix([old, new]))  # noqa: RUF071
     end = rng.randint(same, len(new))

@@ -319,7 +319,11 @@ def _reset(world: World, host: Host, _: float, __: Start) -> bool:
 
 
 def _answer(world: World, _: Host, seconds: float, __: Start) -> bool:
-    """Arrange for the next server that executes a write to be partitioned before it responds."""
+    """Arrange for the response to the next write to be lost.
+
+    A Shoal server is partitioned before it responds. An etcd member returns a timeout error
+    instead of the response.
+    """
 
     def lose(server: str) -> bool:
         world.on_write = lambda _: False
@@ -339,7 +343,8 @@ def _answer(world: World, _: Host, seconds: float, __: Start) -> bool:
 def _response(world: World, _: Host, seconds: float, __: Start) -> bool:
     """Arrange for the next program whose write is applied to be partitioned from the servers.
 
-    During the partition, the program can neither receive the response nor retry the write.
+    During the partition, the program can neither receive the response nor retry the write. Writes
+    to the simulated etcd do not trigger this fault.
     """
 
     def lose(client: str) -> None:

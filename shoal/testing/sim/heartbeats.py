@@ -1,7 +1,7 @@
-"""Omits the Raft heartbeats that tell a follower nothing that a program could observe.
+"""Omits redundant Raft heartbeats, to make simulations faster.
 
-Heartbeats would be half of a simulation's Raft messages. To Raft, an omitted heartbeat is a lost
-message, so the omission cannot affect safety.
+Without this filter, half of a simulation's Raft messages would be heartbeats. To Raft, an omitted
+heartbeat is a lost message, so the omission cannot affect safety.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ class HeartbeatFilter:
     def select(self, message: Message, now: float, *, is_periodic: bool) -> tuple[Message, ...]:
         """Return the messages to send in place of `message`.
 
-        `is_periodic` is true if a timer caused the message, and no request waits for the message.
+        `is_periodic` marks a message that a timer caused and that no request waits for. The caller
+        passes False during packet loss, when a follower needs every periodic heartbeat.
         """
         if type(message) is AppendEntries:
             self._appended_at, self._commit, self._notice = now, message.commit, None
@@ -56,7 +57,7 @@ class HeartbeatFilter:
         return (message,)
 
     def _is_commit_invisible(self) -> bool:
-        """Return whether no read, watch or object waits for the newly committed entries.
+        """Return whether no read, watch or replicated object waits for the newly committed entries.
 
         That is the case if the entries only renew sessions, for example.
         """
@@ -68,7 +69,7 @@ class HeartbeatFilter:
     def _is_round_redundant(self, heartbeat: Heartbeat, now: float) -> bool:
         """Return whether acknowledged entries have just reset the follower's election timer.
 
-        One heartbeat per election timeout is always sent, because heartbeats also trigger the
+        At least one heartbeat is sent per election timeout, because heartbeats also trigger the
         retransmission of lost read requests.
         """
         raft = self.store.raft

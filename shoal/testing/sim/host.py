@@ -169,7 +169,7 @@ class Host:
 
     @property
     def runs(self) -> bool:
-        """Whether the host's process is not dead; still True after the program has returned."""
+        """Whether the host has a live process; this stays True after the program has returned."""
         return not self.process.is_dead
 
     @property

@@ -143,9 +143,9 @@ class Loop(BaseSelectorEventLoop):
     # --- scheduling
 
     def adopt(self, context: Context | None) -> Context:
-        """Return `context`, or a copy that is assigned to a process if `context` has no process.
+        """Return `context` if it belongs to a process; otherwise return a copy that does.
 
-        Servers such as uvicorn start each request in an empty context. That context is assigned to
+        Servers such as uvicorn start each request in an empty context. The copy is assigned to
         the process whose callback is running.
         """
         if context is None:
