@@ -162,9 +162,8 @@ class Etcd:
     def select(self, request: RangeRequest) -> RangeOk:
         """Read keys like `range`, but return the store's result, which is cheaper to build.
 
-        The caller must post-process the result, as `range_response` does, in two cases: if the
-        request sets `count_only`, and if the request has a `limit` and a `sort_target` other than
-        KEY but no `sort_order` and no revision filter.
+        The caller must post-process the result, as `range_response` does, if the request sets
+        `count_only` or if `requests.sorts_first_keys_only(request)` is true.
 
         Raises:
             EtcdError: In the same cases as `range`.
@@ -339,8 +338,9 @@ class Etcd:
     def note_changes(self) -> None:
         """Copy unreported changes into each watch's queue, so that a compaction cannot lose them.
 
-        Call this method before you compact the store by any means other than `Etcd.compact`. The
-        call is not needed at other times, because watches read changes from the store's history.
+        Each queue holds at most `PENDING_MAX` changes. Call this method before you compact the
+        store by any means other than `Etcd.compact`. The call is not needed at other times, because
+        watches read changes from the store's history.
         """
         self._hub.watches.ready()
 

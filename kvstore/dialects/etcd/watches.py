@@ -294,7 +294,7 @@ class WatchStream:
     # --- for the server
 
     def note_changes(self) -> None:
-        """Copy unreported changes to each watch's queue, so that a compaction cannot lose them."""
+        """Copy up to `PENDING_MAX` unreported changes to each watch's queue before a compaction."""
         self._hub.watches.ready()
 
     def go_on(self, reached: Mapping[int, int]) -> None:

@@ -11,14 +11,13 @@ The dialect differs from ZooKeeper 3.8 in these ways:
 - only pings renew a session, whereas in ZooKeeper any request renews the session;
 - session IDs are derived from the log index, and sessions have no password;
 - sessions, containers and TTL nodes expire at the first `Zookeeper.tick` call at which they are
-  due, whereas ZooKeeper checks sessions once per tick and nodes once per minute;
-- versions and sequence numbers keep increasing, whereas ZooKeeper's wrap at 31 bits;
-- if a transaction sets a node's data several times, each write increments the node's `version`, as
-  in ZooKeeper; however, the writes after the first in each transaction add at most 524,287 to the
-  version over the node's lifetime;
+  due, whereas ZooKeeper checks sessions once per `tickTime` and nodes once per minute;
+- versions and sequence numbers keep increasing, whereas in ZooKeeper they overflow after 2**31 - 1;
+- writing a node again in the same transaction increments its `version`, as in ZooKeeper, but only
+  for the first 524,287 such repeated writes in the node's lifetime;
 - timestamps stop advancing after the year 2527;
-- if code outside the dialect changes the store, watches fire only for the net change that each
-  command makes to each node;
+- a command that is applied directly to the store triggers watches only if its result is passed to
+  `Zookeeper.publish`, and only for the command's net change to each node;
 - for nodes more than 30 levels deep, the reported `pzxid` depends on how much change history the
   store has retained.
 """

@@ -1,8 +1,8 @@
 """How ZooKeeper's nodes are represented in the store.
 
 A node is stored as several keys, from which every field of ZooKeeper's stat can be derived. Because
-the stat is derived from the keys alone, it remains correct after a session ends, on replicas and in
-restored snapshots. For the node /a/b:
+the stat is derived from the keys alone, it is also correct on replicas, in restored snapshots, and
+after the store has deleted a session's keys. For the node /a/b:
 
 - "/a/b", the data key, holds only the data, so that the store's other APIs, such as the etcd
   dialect, can read the data as an ordinary value. The key changes only when the data is set. The
@@ -20,7 +20,8 @@ restored snapshots. For the node /a/b:
 - "expiring/a/b" exists only if the node is a container or a TTL node, so that the check for expired
   nodes can find the node.
 
-No valid path contains "//", so none of these keys collides with another node's data key.
+A valid path starts with "/" and never contains "//", so none of these keys collides with another
+node's data key.
 
 Source: ZooKeeper DataNode.java, DataTree.java, EphemeralType.java, PathUtils.java.
 """
@@ -179,7 +180,7 @@ def children_prefix(path: str) -> str:
 def path_of_birth(key: str) -> str | None:
     """Return the path of the znode whose birth key is `key`, or None for any other key.
 
-    A birth key is the store key "/a//b" that records the creation of the znode /a/b.
+    A birth key records the creation of a znode. For example, the birth key of /a/b is "/a//b".
 
     >>> path_of_birth("/a//b"), path_of_birth("//a"), path_of_birth("/a/b"), path_of_birth("/a//")
     ('/a/b', '/a', None, None)
