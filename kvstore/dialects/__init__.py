@@ -5,8 +5,8 @@ operations, fields, error messages and error codes, but without a network. Use a
 program, or to replace the real server in tests. A dialect takes requests and returns responses as
 plain values, and either creates its own store or uses one that you pass.
 
-- A dialect reads no clock; time advances only with the `now` argument (milliseconds) of requests.
-  Leases, sessions and TTLs expire when you call `tick(now)`.
+- A dialect reads no clock; the store's time advances only with the `now` argument (milliseconds) of
+  requests. Leases, sessions and TTLs expire when you call `tick(now)`.
 - Several server objects of a dialect can share one store. All the state that Consul, etcd or
   ZooKeeper would replicate is in the store. Two server objects therefore respond identically,
   whether they use the same store, two replicas of the store, or a store and a copy restored from

@@ -11,12 +11,12 @@ The dialect differs from Consul 1.10 in these ways:
   ID; Consul requires UUIDs;
 - lock delays are replicated in the store, so they survive a failover; Consul keeps them in each
   server's memory;
-- the index that a read returns never decreases, and changes to other keys never complete a blocking
-  query for an absent key; Consul gives neither guarantee;
+- the index that a read returns never decreases, and changes to other keys do not wake a blocking
+  query that is already waiting for an absent key; Consul gives neither guarantee;
 - keys are limited to 1,024 bytes; Consul's are limited only by the length of a URL;
 - the size limit of a transaction applies to its shortest JSON encoding; Consul applies the limit to
   the actual request body;
-- `get-or-empty`, which Consul added in 1.13, is supported.
+- the transaction verb `get-or-empty` is supported; Consul added this verb after 1.10.
 """
 
 from __future__ import annotations

@@ -69,8 +69,8 @@ class Consul(Sessions):
     def kv_keys(self, prefix: str = "", *, separator: str = "") -> tuple[int, tuple[str, ...]]:
         """List the keys that begin with `prefix`; return (index, keys).
 
-        Each key is truncated after the first `separator` that follows the prefix. Pass the index to
-        `wait` to start a blocking query.
+        Each key is truncated after the first `separator` that follows the prefix. To start a
+        blocking query, pass the prefix and the index to `wait`, with `recurse=True`.
         """
         result = self._query(Keys(prefix, separator))
         assert isinstance(result, KeysOk)

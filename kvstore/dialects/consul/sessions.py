@@ -45,8 +45,7 @@ class Sessions(Calls):
                 session that is not renewed expires after twice its TTL.
             lock_delay: Seconds for which the session's keys cannot be locked after the session
                 ends. The value is capped at 60.
-            now: The current time in milliseconds, on the clock of the process that proposes the
-                command.
+            now: The current time in milliseconds, on the caller's clock.
 
         Raises:
             ConsulError: `node` is empty, `behavior` is invalid, the node or a check is not
@@ -103,8 +102,8 @@ class Sessions(Calls):
     ) -> None:
         """Add a node and its health checks `checks` to the catalog; mark each check as passing.
 
-        While the catalog contains at least one node, a new session must belong to a registered
-        node.
+        If the node is already registered, `checks` replaces the node's health checks. While the
+        catalog contains at least one node, a new session must belong to a registered node.
 
         Raises:
             ConsulError: The token lacks permission.
@@ -135,8 +134,7 @@ class Sessions(Calls):
         """Advance the store's clock, and return the IDs of the sessions that expire as a result.
 
         Args:
-            now: The current time in milliseconds, on the clock of the process that proposes the
-                command.
+            now: The current time in milliseconds, on the caller's clock.
         """
         ended: list[str] = []
         more = True

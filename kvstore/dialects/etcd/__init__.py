@@ -12,8 +12,8 @@ True
 
 A store created with `CONFIG` numbers revisions consecutively, as etcd does, instead of using log
 indexes (see `Config.counted_from`). A store created with another configuration switches permanently
-to consecutive revisions at the first write or transaction through `Etcd`. Revisions created after
-the switch are greater than every log index that the store had applied before.
+to consecutive revisions at the first write through `Etcd`. Revisions created after the switch are
+greater than every log index that the store had applied before.
 
 The dialect differs from etcd 3.4 in these ways:
 
@@ -22,9 +22,9 @@ The dialect differs from etcd 3.4 in these ways:
   that deletion;
 - in a sorted range response, keys with equal sort values stay in key order; in etcd their order is
   undefined;
-- a watch that starts at a future revision gets no progress notification before that revision, as in
-  etcd 3.5;
-- generated lease IDs are derived from the log index and are not random.
+- a watch that starts at a future revision gets no progress notification before that revision; etcd
+  3.4.23 sends such notifications;
+- generated lease IDs are derived from the log index; etcd uses its request ID generator.
 """
 
 from __future__ import annotations

@@ -59,8 +59,8 @@ def error_of(kind: type[Refusal]) -> EtcdError:
 def accepted(result: Result) -> Result:
     """Return a successful result unchanged, or raise etcd's error for a refusal.
 
-    If etcd has no equivalent error, as for an exceeded store quota, the `EtcdError` has the code
-    `FAILED_PRECONDITION` and contains the store's own error message.
+    For a refusal that `_ERRORS` does not list, such as an exceeded store quota, the `EtcdError` has
+    the code `FAILED_PRECONDITION` and contains the store's own error message.
     """
     if not isinstance(result, Refusal):
         return result

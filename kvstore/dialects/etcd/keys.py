@@ -1,9 +1,9 @@
-"""The mapping between etcd's keys and leases and the store's keys and sessions.
+"""Maps etcd's keys to the store's keys, and etcd's leases to the store's sessions.
 
-etcd's keys are bytes, and the store's are strings without NUL. Each byte of an etcd key becomes the
-character whose code point is the byte's value, so printable ASCII keys are unchanged. The bytes NUL
-and 0x01 are escaped in a way that preserves key order. An etcd lease is stored as a session whose
-ID is the lease ID written as 16 hexadecimal digits.
+etcd's keys are bytes, and the store's ordinary keys are strings without NUL. Each byte of an etcd
+key becomes the character whose code point is the byte's value, so printable ASCII keys are
+unchanged. The bytes NUL and 0x01 are escaped in a way that preserves key order. An etcd lease is
+stored as a session whose ID is the lease ID written as 16 hexadecimal digits.
 """
 
 from __future__ import annotations

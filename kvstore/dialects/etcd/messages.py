@@ -21,7 +21,7 @@ EventType: TypeAlias = Literal["PUT", "DELETE"]
 
 
 class Code(IntEnum):
-    """The gRPC status codes that etcd returns."""
+    """The gRPC status codes that an `EtcdError` can have."""
 
     UNKNOWN = 2
     INVALID_ARGUMENT = 3
