@@ -37,9 +37,9 @@ class WatchCursor:
             into `pending`. None if the watch has caught up and receives new changes through
             `notify`.
         pending: The queued changes, in order. Their sequence numbers are lower than `place`.
-        room: The length up to which the dispatcher of changes may append to `pending` directly,
-            instead of calling `notify`. The value is 0 if the watch filters changes by kind or
-            revision, or if `place` is not None.
+        room: While `pending` is shorter than this length, a new change may be appended to `pending`
+            directly, without calling `notify`. The value is 0 if the watch filters changes by kind
+            or revision, or if `place` is not None.
         reported: Whether a batch of events has been polled since the watch's progress timer last
             fired.
         mark: Whether a progress notification is due.

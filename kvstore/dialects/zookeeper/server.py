@@ -7,7 +7,7 @@ consumes a zxid even if it fails, unless its packet is too large or its session 
 pinging or closing a session also consumes a zxid. The `nodes` module describes how nodes are
 stored.
 
-The server has no clock of its own: time advances only through the `now` argument of each request,
+The server has no clock of its own: time advances only through the `now` arguments of its methods,
 in milliseconds. `tick` expires sessions, containers and TTL nodes.
 """
 
@@ -185,8 +185,8 @@ class Zookeeper:
             wall: The current time in milliseconds, which is compared with the mtime of TTL nodes.
                 If None, the store's logical clock is used. If you pass `time` to `write`, pass
                 `wall` from the same clock.
-            limit: The maximum number of nodes to delete, or None for no limit. A later call deletes
-                the rest.
+            limit: The maximum number of containers and TTL nodes to delete, or None for no limit. A
+                later call deletes the rest.
 
         Returns:
             The IDs of the sessions that expired.
@@ -270,7 +270,7 @@ class Zookeeper:
         Raises:
             ZookeeperError: The encoded requests exceed `size_max`, or the transaction exceeds a
                 limit of the store.
-            TypeError: The data is not bytes.
+            TypeError: A request's data is neither bytes nor None.
         """
         if packet_size(requests) > size_max:
             raise ZookeeperError(Code.CONNECTION_LOSS)
@@ -334,7 +334,9 @@ class Zookeeper:
 
 
 class Session:
-    """One client's session. Once the session ends, all methods but `poll` raise SessionExpired.
+    """One client's session.
+
+    Once the session ends, all methods except `poll` raise `ZookeeperError` (SessionExpired).
 
     There are no connections: a session is a handle, and its watch events are queued until `poll`
     returns them.
@@ -358,7 +360,7 @@ class Session:
         return session.ttl or 0
 
     def check(self) -> None:
-        """Raise SessionExpired if the session has ended."""
+        """Raise `ZookeeperError` (SessionExpired) if the session has ended."""
         _ = self.timeout
 
     # --- nodes
@@ -383,7 +385,7 @@ class Session:
         return result
 
     def delete(self, path: str, version: int = ANY_VERSION, *, now: int | None = None) -> None:
-        """Delete a node without children.
+        """Delete a node that has no children.
 
         Raises:
             ZookeeperError: NoNode, BadVersion, NotEmpty, BadArguments.

@@ -2,8 +2,8 @@
 
 There are two tables: data watches and child watches. A session has at most one watch of each kind
 on a path, and setting the watch again replaces the watch's mode (one-time, persistent or
-recursive). As in ZooKeeper 3.8, a read with a watch therefore turns a persistent watch on the same
-path into a one-time watch (ZOOKEEPER-4466).
+recursive). A persistent watch is stored in both tables. As in ZooKeeper 3.8, a read with a watch on
+the same path turns the entry in one of the tables into a one-time watch (ZOOKEEPER-4466).
 
 Source: ZooKeeper WatchManager.java (triggerWatch), DataTree.java.
 """
