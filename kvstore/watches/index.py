@@ -4,8 +4,9 @@ A watch on a prefix that ends with the directory separator is found by looking u
 directory of the key. Any other non-empty prefix ends in the middle of a name, and is called a
 partial prefix. The index records the lengths of the partial prefixes in each directory, and looks
 up the changed key's prefix of each recorded length. The watches that select every key in a
-directory are cached under the directory's number in the store's directory table. Most changes
-therefore cost one lookup, regardless of the number of watches. Ranges are kept in an interval tree.
+directory are cached under the directory's number in the store's directory table. Finding those
+watches therefore usually costs one lookup, regardless of the number of watches. Ranges are kept in
+an interval tree.
 """
 
 from __future__ import annotations
@@ -203,9 +204,10 @@ class WatchIndex(Generic[WatchT]):
         self.has_more = bool(self._exact or self._partial or self._ranges)
 
     def _count(self, prefix: str, by: int) -> None:
-        """Add `by` (1 or -1) to the count of watched prefixes with `prefix`'s directory and length.
+        """Add `by` (1 or -1) to the count of partial prefixes of this length in this directory.
 
-        The call has no effect if `prefix` is empty or ends with the separator.
+        The length and the directory are those of `prefix`. The call has no effect if `prefix` is
+        empty or ends with the separator.
         """
         directory = directory_of(prefix, self._separator)
         if directory == prefix:

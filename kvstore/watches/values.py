@@ -218,9 +218,11 @@ class WatchBatch:
             cannot report all changes: events were compacted before they were polled,
             `Watches.reset` replaced the store, or `from_revision` was ahead of the store and
             `may_lag` was false. The caller must then read the watched keys again, at `revision` or
-            later. "closed" means that the watch's ACL token no longer has permission to watch.
+            later. "closed" means that the watch's ACL token is unknown or has expired, or that
+            access control denies an anonymous watch on hidden keys.
         revision: The revision up to which the watch has reported all changes. Resume the watch from
-            `revision + 1`. In a "lost" batch, this is the oldest revision that can be read.
+            `revision + 1`. In a "lost" batch, `revision` is instead the oldest revision that can
+            be read.
         events: The events, in the order of the changes. The events of one revision are in the same
             batch, unless `fragment` is set.
         more: Whether the caller should poll again, because the watch has queued changes or has not

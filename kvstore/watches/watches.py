@@ -1,17 +1,17 @@
-"""`Watches`, the hub that manages one replica's watches and blocking queries (not replicated).
+"""`Watches`, the hub that manages the watches and blocking queries that are local to one replica.
 
 The caller publishes every applied command to the hub and polls the hub for events. The hub finds
 the watches that select each changed key. The hub has no callbacks and copies no changes, because a
 watch is only a position in the store's change history plus a bounded queue of references to
 changes. A blocking query is also called a wait.
 
-The guarantees are the same as etcd's. Events are delivered in order and without duplicates, and no
+The guarantees are modelled on etcd's. Events are delivered in order and without duplicates, and no
 event is skipped unless the watch's options or permissions exclude it. If events were compacted
 before they were polled, the watch ends with a "lost" batch. A batch holds all events of each of its
-revisions. The exception is a revision with too many events, which is split into batches that are
-marked as fragments. A watch can resume from any revision after the compaction boundary
-`Store.floor`. A progress notification guarantees that every change up to its revision has been
-reported.
+revisions. The exception is a revision with too many events, which is split into several batches;
+all but the last are marked as fragments. A watch can resume from any revision after the compaction
+boundary `Store.floor`. A progress notification guarantees that every change up to its revision has
+been reported.
 
 Time comes from the caller's monotonic clock, and is used only for progress notifications and wait
 timeouts.
@@ -146,9 +146,9 @@ class Watches:
 
         Call this method once for each command, in the order in which the commands were applied.
 
-        This call is cheap. Changes are dispatched to the watches later, at the next call such as
-        `ready` or `poll`, or once `GATHER` changes have accumulated. If a command was applied but
-        not published, that command's changes are read from the store's change history.
+        This call is cheap. Changes are dispatched to the watches later: when a method such as
+        `ready` or `poll` needs them, or once `GATHER` changes have accumulated. If a command was
+        applied but not published, that command's changes are read from the store's change history.
 
         Raises:
             TypeError: `applied` is not a return value of `Store.apply`.
@@ -310,7 +310,7 @@ class Watches:
         """Replace the watched store with `store`, for example after restoring a snapshot.
 
         Every blocking query becomes ready. The next batch of every watch is "lost", or "closed" if
-        the watch's token may not watch the new store.
+        access control in the new store rejects the watch (see `WatchBatch.kind`).
 
         Raises:
             TypeError: `store` is not a Store.
@@ -471,7 +471,7 @@ class Watches:
         return WaitDone(wait.id, result, wait.timed_out, wait.is_reset)
 
     def _is_news(self, wait: Wait) -> bool:
-        """Return whether any key that a blocking query selects changed after `wait.index`."""
+        """Return whether a key selected by a blocking query may have changed after `wait.index`."""
         tree, spec = self._store.state.tree, wait.spec
         if spec.key is not None:
             return tree.index_of(spec.key) > wait.index
