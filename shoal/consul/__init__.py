@@ -4,7 +4,7 @@
 
 | folder | responsibility |
 |---|---|
-| endpoints | HTTP handlers: one module per group of paths, and one function per path |
+| endpoints | HTTP handlers: one module per group of paths, and one function per endpoint |
 | state | pure functions that write and query the replicated state |
 | rules | pure functions that parse and validate filters, durations and request bodies |
 | page | the web page at `/ui/` |
@@ -17,7 +17,8 @@
 | agent | the agent's components, its configuration, and its access to the state |
 | command | `shoal consul ...` |
 
-`web.server` receives a request, and finds the request's handler in `endpoints`. The handler calls a
-function of `state` through `Agent.read` or through `Agent.write`. A read function runs on one
-server's replica. A write function runs on every server when the write's log entry is applied.
+`web.server` receives a request, and finds the request's handler in `endpoints`. To use the
+replicated state, the handler calls a function of `state` through `Agent.read` or `Agent.write`. A
+read function runs on one server's replica. A write function runs on every server when the write's
+log entry is applied.
 """

@@ -46,8 +46,8 @@ class AccessCache:
         down_policy: The policy that applies when a token must be looked up but no server responds.
             "allow" permits everything, "deny" permits nothing, and any other value keeps using
             cached permissions after they expire.
-        default_policy: The ACL default policy. A server that does not know of a Raft leader yet
-            applies this policy if `down_policy` is neither "allow" nor "deny".
+        default_policy: The ACL default policy. If `down_policy` is neither "allow" nor "deny", a
+            starting server applies this policy while no Raft leader is known.
     """
 
     def __init__(self, link: StateClient, down_policy: str, default_policy: str = "deny") -> None:
@@ -62,9 +62,9 @@ class AccessCache:
         If `afresh` is true, query a server even if the permissions are cached.
 
         Raises:
-            ConsulError: The token is unknown, or the lookup fails and `down_policy` provides no
-                fallback. "deny" provides no fallback, and the policies that use the cache provide
-                none for a token that is not cached.
+            ConsulError: The token is unknown, or the lookup fails and there is no fallback. The
+                `down_policy` "allow" always provides a fallback, and "deny" never does. Any other
+                `down_policy` provides a fallback only if the token is cached.
         """
         here = await self._local(secret)
         if here is not None:

@@ -450,7 +450,7 @@ class Agent:
         return request.token or self.tokens.get("default", "")
 
     def own_token(self) -> str:
-        """Return the secret of the "agent" token, or of the "default" token if that is unset."""
+        """Return the secret of the "agent" token if it is set, otherwise of the "default" token."""
         return self.tokens.get("agent", "") or self.tokens.get("default", "")
 
     def token_of(self, check: LocalCheck) -> str:
@@ -466,9 +466,9 @@ class Agent:
     async def access(self, request: Request, *, afresh: bool = False) -> Access:
         """Return the permissions of the request's token.
 
-        A client agent may return permissions that were cached up to 30 seconds ago, or earlier if
-        no server responds and the ACL down policy extends the cache. After a blocking query has
-        waited, pass `afresh=True` to bypass the cache.
+        A client agent may return permissions that were cached up to 30 seconds ago. If no server
+        responds, the ACL down policy may permit the use of older permissions. After a blocking
+        query has waited, pass `afresh=True` to bypass the cache.
 
         Raises:
             ConsulError: The request's token is unknown, or no server can look up the token.

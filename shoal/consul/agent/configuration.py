@@ -229,7 +229,8 @@ def _misfits(settings: Settings, *, is_bootstrap: bool) -> Iterator[str]:
 def _broken_promises(settings: Settings) -> Iterator[str]:
     """Yield an error for each unsupported encryption setting that is in use.
 
-    If a gossip key is configured, yield no errors, because that key encrypts all traffic.
+    If a gossip key is configured, yield no errors, because the traffic between agents is then
+    encrypted.
     """
     for name in PROMISES.intersection(settings.without_effect):
         if not settings.encrypt:
@@ -277,7 +278,7 @@ def _with_limits(settings: Settings) -> Settings:
 
 
 def _with_required_ports(settings: Settings) -> Settings:
-    """Add each port that is set to -1 but cannot be disabled to `Settings.without_effect`."""
+    """Record in `Settings.without_effect` each required port that is set to -1 (disabled)."""
     ports = {"serf_lan": settings.serf_lan_port, "server": settings.server and settings.server_port}
     kept = (f"ports.{name} = -1 (a free port is used)" for name in ports if ports[name] == -1)
     return evolve(settings, without_effect=(*settings.without_effect, *kept))

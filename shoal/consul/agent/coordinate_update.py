@@ -33,7 +33,7 @@ async def report_place(
                 await link.write(token(), coordinates.update, node.name, "", own.to_json())
             except ConsulError as error:
                 LOGGER.warning(
-                    "%s: the servers rejected this node's coordinate update: %s",
+                    "%s: this node's coordinate update failed: %s",
                     node.name,
                     error.text,
                 )
