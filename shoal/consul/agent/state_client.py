@@ -74,8 +74,9 @@ class StateClient:
     Args:
         node: Provides access to the datacenter's servers, and to the local replica if there is one.
         telemetry: Records the number and duration of requests.
-        hold_timeout: The maximum time in seconds that a request waits for the ACL settings in the
-            replicated state to become as strict as this server's configured ACL settings.
+        hold_timeout: The maximum time in seconds that a request waits for this server's ACL
+            settings to take effect. The settings are in effect once the settings in the replicated
+            state are at least as strict.
         lease: Uses the leader's lease to serve reads in the default consistency mode. If `lease` is
             None, those reads are treated as `consistent` reads.
     """
@@ -107,7 +108,8 @@ class StateClient:
         `function` is a write function from `shoal.consul.state`.
 
         Raises:
-            ConsulError: The function rejected the request, or there is no leader.
+            ConsulError: The function rejected the request, or no leader responded. If no leader
+                responded, the write may still have been applied.
         """
         assert not options, "a state function takes no keyword arguments"
         name, began = name_of(function), perf_counter()
@@ -245,11 +247,11 @@ class StateClient:
         return await self._node.requests.read(CALL + call, kind=kind)
 
     async def _confirm_by_quorum(self) -> None:
-        """Wait until the local replica has every write acknowledged before this call."""
+        """Wait until the local replica has applied all previously acknowledged writes."""
         await self._node.requests.read(b"")
 
     async def _confirm_by_lease(self) -> None:
-        """Wait until the local replica has every write acknowledged before this call.
+        """Wait until the local replica has applied all previously acknowledged writes.
 
         Use the leader's lease if possible, which avoids a heartbeat round.
         """

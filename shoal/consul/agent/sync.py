@@ -165,7 +165,7 @@ class Sync:
         Other clients may have changed the records in the catalog.
 
         Raises:
-            ConsulError: There is no leader.
+            ConsulError: The read failed, for example because there is no leader.
         """
         name = self._node["Node"]
         reply = await self._link.read(self._token(), Reading(), catalog.holdings, name)
@@ -335,8 +335,8 @@ class Sync:
         A registration of a service or a check does not change the node's record.
 
         If `token` is empty, the agent's own token is tried first, and then the default token. The
-        agent's own token may lack permissions for services, whereas the default token is the one
-        that authorised an HTTP registration without a token.
+        second attempt is needed because the agent's own token may lack permissions for services.
+        The default token has already authorised any HTTP registration that carried no token.
         """
         request = {"Node": self._node["Node"], "SkipNodeUpdate": True} | what
         tokens = (token,) if token else (self._token(), self._default())

@@ -1,7 +1,7 @@
-"""Watches in configuration files, which run a command or send a request after each change.
+"""Runs the watches that the agent's configuration files define.
 
-Each watch runs `shoal consul watch` in a separate process, until the agent stops or a
-reload changes the watches.
+A watch runs a command or sends an HTTP request when the watched data changes. Each watch runs
+`shoal consul watch` in a separate process, until the agent stops or a reload changes the watches.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """gRPC checks, which pass if the gRPC health service responds with SERVING.
 
 The request is sent with the HTTP/2 library `h2` instead of `grpcio`, because `grpcio` cannot skip
-certificate verification and needs a thread for each check.
+certificate verification.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Redirects are followed, and the status of the final response decides the result.
 
 This module uses `h11` directly on asyncio streams instead of a full HTTP client. An agent may have
-thousands of checks, so each request must be cheap, and each connection is used only once.
+thousands of checks, so each request must be cheap. Connections are not reused.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ _METHOD: Final = ("DisplayName", "MaxTokenTTL", "TokenLocality")
 def show(line: Line, record: Any, describe: Describe, between: str = "\n\n") -> int:
     """Print one ACL record or a list of records, and return the exit code 0.
 
-    The output is JSON with `-format=json`. Otherwise `describe` formats each record, and `between`
+    With `-format=json`, the output is JSON. Otherwise `describe` formats each record, and `between`
     separates the records.
     """
     if line.get("format") == "json":
