@@ -1,4 +1,4 @@
-"""User events, which are fired over HTTP, spread by gossip and stored in a bounded buffer.
+"""Broadcasts user events by gossip, and stores the received events in a bounded buffer.
 
 Source: Consul agent/user_event.go.
 """
@@ -85,7 +85,7 @@ class Events:
             raise ConsulError(500, f"1 error occurred:\n\t* {text}\n\n") from None
 
     def received(self, name: str) -> list[dict[str, Any]]:
-        """Return the buffered events named `name` (all of them for ""), oldest first."""
+        """Return the buffered events named `name`, oldest first; an empty name matches all."""
         return [event for event in self._received if name in {"", event["Name"]}]
 
     async def news(self, within: float) -> None:

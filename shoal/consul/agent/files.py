@@ -87,7 +87,7 @@ def read_json(text: str) -> dict[str, Any]:
     """Parse a JSON configuration; a blank string is an empty configuration.
 
     Raises:
-        ValueError: `text` is not an object in JSON.
+        ValueError: `text` is not valid JSON, or its top-level value is not an object.
 
     >>> read_json('{"ports": {"http": 80.0, "dns": null}}')
     {'ports': {'http': 80}}
@@ -137,9 +137,9 @@ def _add(found: dict[str, Any], name: str, value: Any) -> None:
 def _joined(value: Any, path: str) -> Any:
     """Normalise a parsed configuration value.
 
-    A list of objects is merged into one object, unless `path` names a block that may be repeated
-    (see `_LISTS`). Repeating a block in `_SINGLE` raises `ValueError`. A float without a fractional
-    part becomes an integer.
+    A list of objects is merged into one object, with two exceptions. If `path` is in `_LISTS`, the
+    list is kept. If `path` is in `_SINGLE`, a list of several objects raises `ValueError`. A float
+    without a fractional part becomes an integer.
 
     Args:
         value: The value.

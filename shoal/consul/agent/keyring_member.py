@@ -1,4 +1,4 @@
-"""A gossip member that can change its pool's encryption keys, and saves its keyring to a file."""
+"""A gossip member that can change its pool's encryption keys and save the keys to a file."""
 
 from __future__ import annotations
 

@@ -56,7 +56,7 @@ async def in_pools(
         key: The gossip encryption key; ignored if `change` is None.
 
     Raises:
-        ConsulError: A datacenter does not respond.
+        ConsulError: Another datacenter does not respond, or denies the request.
     """
     if pool is None:
         return [PoolAnswered(home, False, await node.gossip_keys(change, key))]
@@ -84,7 +84,7 @@ async def by_server(
     pool.
 
     Raises:
-        ConsulError: The server does not respond.
+        ConsulError: The server does not respond, or denies the request.
     """
     asked = ("keys", token, None if change is None else change.value, key, everywhere)
     try:

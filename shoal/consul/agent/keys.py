@@ -133,7 +133,7 @@ def is_true(value: Any) -> bool:
 
 
 def is_given(value: Any) -> bool:
-    """Return whether a string setting is non-empty, for settings that only enable a feature."""
+    """Parse a string setting as a switch: any non-empty value enables the feature."""
     return bool(read_text(value))
 
 

@@ -199,7 +199,8 @@ class Leadership:
     async def _allow_values(self, largest: int) -> None:
         """Increase the store's maximum value size to `largest` bytes, if the limit is lower.
 
-        The change is a store command, so that older servers also apply it during a rolling upgrade.
+        The limit is changed with the key-value store's `Configure` command, because older servers
+        can also apply that command during a rolling upgrade.
         """
         replica = self._node.replica_here
         assert replica is not None
