@@ -24,7 +24,7 @@ class Target(NamedTuple):
     """The address of an agent, and the settings for its connections.
 
     Attributes:
-        address: `HOST:PORT`, or `http://USER:PASSWORD@HOST:PORT/PREFIX`, or `unix:///PATH`.
+        address: `HOST:PORT`, `http[s]://[USER:PASSWORD@]HOST:PORT[/PREFIX]` or `unix:///PATH`.
         token: The secret ID of the ACL token to send; "" for none.
         ca_file: The file with the CA certificate that verifies the agent's certificate.
         cert_file: The path of the client certificate.

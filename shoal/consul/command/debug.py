@@ -72,7 +72,7 @@ def _checked(wanted: Sequence[str], duration: float, interval: float) -> list[st
     """Validate the options, and return the capture targets.
 
     A capture target is a kind of diagnostic data, such as "metrics". The former name "cluster" is
-    translated to "members", and "pprof", which Shoal does not support, is omitted.
+    translated to "members". The target "pprof" is omitted, because Shoal does not support it.
 
     Raises:
         ValueError: A target is unknown, or the duration or interval is invalid.

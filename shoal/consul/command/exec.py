@@ -47,8 +47,8 @@ class Progress:
     def take(self, prefix: str, entries: list[Mapping[str, Any]]) -> bool:
         """Record and print the new KV entries of a job; return whether any entry was new.
 
-        Each entry under the job's KV prefix `prefix` is a node's acknowledgement, output or exit
-        code.
+        The nodes write their acknowledgements, output and exit codes under `prefix`, the job's KV
+        prefix.
         """
         news = [entry for entry in entries if entry["Key"] not in self.seen]
         for entry in sorted(news, key=lambda entry: int(entry["CreateIndex"])):

@@ -1,8 +1,8 @@
 """Escapes control characters in untrusted text before it reaches the user's terminal.
 
 Names, descriptions, values, error messages and the output of remote commands all come from the
-cluster, and are therefore untrusted. Output to a file or a pipe is written unchanged, because other
-programs may parse the output.
+cluster, and are therefore untrusted. This module does not escape output to a file or a pipe,
+because other programs may parse that output.
 """
 
 from __future__ import annotations
