@@ -1,4 +1,4 @@
-"""An agent's metrics, by the names that Consul's dashboards and alerts use.
+"""An agent's metrics, under the names that Consul's dashboards and alerts use.
 
 Names contain dots, as in Consul's JSON; the Prometheus format uses underscores instead.
 Durations are in milliseconds, unless the metric's name gives another unit (`_ns`, `_seconds`).

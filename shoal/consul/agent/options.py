@@ -1,4 +1,4 @@
-"""Derives the arguments of a `shoal.Node` from Consul's settings."""
+"""Derives the arguments of an agent's node (`ConsulNode`) from Consul's settings."""
 
 from __future__ import annotations
 
@@ -135,8 +135,9 @@ def keyring_file(settings: Settings, pool: str) -> Path | None:
 def consensus(settings: Settings) -> raft.Config:
     """Return the Raft configuration, with timeouts scaled by `raft_multiplier`.
 
-    The election timeout is 0.25 s times the multiplier, but at least 1 s. Consul's timeouts grow
-    faster: at the default multiplier of 5, they would stall writes for 10 s when a leader fails.
+    The election timeout is 0.25 s times the multiplier, but at least 1 s. Shoal does not use
+    Consul's longer timeouts. With those timeouts and the default multiplier of 5, a leader failure
+    could stall writes for 10 s.
 
     >>> [consensus(Settings(raft_multiplier=number)).election_timeout for number in (1, 5, 10)]
     [1.0, 1.25, 2.5]

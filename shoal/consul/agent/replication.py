@@ -1,6 +1,6 @@
 """ACL replication: a secondary datacenter's leader copies the primary's ACL records.
 
-The records are global tokens, policies and roles. Reading the tokens' secrets requires ACL write
+The records are policies, roles and global tokens. Reading the tokens' secrets requires ACL write
 permission, so the replication token needs that permission in the primary datacenter.
 """
 

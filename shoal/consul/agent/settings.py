@@ -1,4 +1,4 @@
-"""The settings of an agent, with Consul's names and defaults."""
+"""The settings of an agent, which mostly have Consul's names and defaults."""
 
 from __future__ import annotations
 
@@ -23,11 +23,13 @@ class Settings:
         datacenter: The name of the agent's datacenter.
         primary_datacenter: The authoritative datacenter for ACLs; "" for the local one.
         server: Whether the agent is a server, which holds a replica of the state.
-        dev_mode: Whether to run a single development server that stores nothing.
+        dev_mode: Whether to run a single development server. Unless `data_dir` is set, the server's
+            state is discarded on exit.
         bootstrap_expect: The number of servers needed to bootstrap; 0 to only join a cluster.
         data_dir: The data directory; None only in `dev_mode`.
         bind_addr: The address to listen on for other agents.
-        advertise_addr: The address to announce to other agents; "" for `bind_addr`.
+        advertise_addr: The address to announce to other agents; "" for `bind_addr`, or for the
+            host's address if `bind_addr` is a wildcard.
         serf_lan_addr: The LAN gossip address, which must be "" or equal to `bind_addr`.
         serf_wan_addr: The WAN gossip address; "" for `bind_addr`.
         serf_lan_allowed: The networks whose members may join LAN gossip; () for all.
@@ -43,15 +45,16 @@ class Settings:
         server_port: The port on which a server accepts connections from other agents.
         serf_lan_port: The LAN gossip port.
         serf_wan_port: The WAN gossip port.
-        join: Addresses of agents to join at the start.
-        retry_join: Addresses of agents to join, retried until the join succeeds.
+        join: Addresses of agents to join, retried until the join succeeds.
+        retry_join: More addresses, which are treated like the addresses in `join`.
         retry_interval: Has no effect; the agent only reports the value.
         retry_max: Has no effect; the agent only reports the value.
-        join_wan: Addresses of servers of other datacenters to join at the start.
-        retry_join_wan: Addresses of WAN servers to join, retried until the join succeeds.
+        join_wan: Addresses of servers of other datacenters to join, retried until the join
+            succeeds.
+        retry_join_wan: More addresses, which are treated like the addresses in `join_wan`.
         encrypt: The gossip encryption key, in base64.
         disable_keyring_file: Whether to keep keyring changes in memory only.
-        node_id: The node's ID; "" to generate one.
+        node_id: The node's ID; "" to use the ID that is saved in `data_dir`, or else generate one.
         node_meta: The node's metadata in the catalog.
         tagged_addresses: The node's other addresses in the catalog: "lan", "wan", ...
         pid_file: A file for the agent's process ID.
@@ -94,8 +97,9 @@ class Settings:
         allow_write_http_from: The networks whose clients may use HTTP methods other than GET and
             HEAD; () for all.
         http_response_headers: Additional headers for all responses.
-        acl_down_policy: A client agent's ACL policy while no server responds: "allow", "deny", or
-            "extend-cache" or "async-cache" to keep using cached permissions.
+        acl_down_policy: The policy that applies while ACL tokens cannot be looked up: "allow",
+            "deny", "extend-cache" or "async-cache". With the last two, a client agent keeps using
+            cached permissions.
         translate_wan_addrs: Whether responses about other datacenters use WAN addresses.
         ui: Whether to serve the web UI.
         ca_file: The CA certificate file for verifying the certificates of peers and clients.
@@ -108,8 +112,10 @@ class Settings:
         verify_outgoing: Whether this agent requires TLS and a valid certificate from servers.
         verify_server_hostname: Whether a server's certificate must be valid for the name
             `server.DATACENTER.DOMAIN`.
-        tls_min_version: The lowest version of TLS: "tls10", "tls11", "tls12" or "tls13".
-        tls_cipher_suites: The allowed cipher suites of TLS 1.2 and below; () for the default.
+        tls_min_version: The lowest TLS version for HTTPS: "tls10", "tls11", "tls12" or "tls13". TLS
+            connections between agents always use TLS 1.3.
+        tls_cipher_suites: The cipher suites that HTTPS allows with TLS 1.2 and below; () for the
+            default.
         services: The services that configuration files define.
         checks: The checks that configuration files define.
         prometheus_retention_time: If 0, metrics are not served in the Prometheus format.
