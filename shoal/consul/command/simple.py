@@ -1,4 +1,4 @@
-"""The `shoal consul` commands that are too small for a module each; most send a single request."""
+"""The small `shoal consul` commands, most of which send a single request."""
 
 from __future__ import annotations
 

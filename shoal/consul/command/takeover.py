@@ -37,7 +37,8 @@ def take_over(client: Client, records: Mapping[str, list[Record]]) -> Iterator[s
     """Import the records of a HashiCorp Consul snapshot; yield a summary line per record type.
 
     Raises:
-        RequestError: The agent rejects a record. The import can be retried.
+        RequestError: The agent rejects a record. The import can be retried, but a retry duplicates
+            prepared queries that have no name.
     """
     if records["tokens"] or len(records["policies"]) > 1:
         try:

@@ -1,4 +1,4 @@
-"""Responses for the Consul features that Shoal lacks: the service mesh and gateways."""
+"""Responses for Consul features that Shoal lacks, such as the service mesh and gateways."""
 
 from __future__ import annotations
 

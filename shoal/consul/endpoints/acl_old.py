@@ -73,7 +73,7 @@ async def clone(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/acl/info/")
 @with_acl
 async def info(agent: Agent, request: Request) -> Response:
-    """Return a list that contains the token whose secret is in the path, in the legacy format.
+    """Look up the token whose secret is in the path; return a list of one legacy-format token.
 
     The list is empty if the token is unknown, or if the legacy format cannot represent the token.
     """

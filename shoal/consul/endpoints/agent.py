@@ -75,7 +75,7 @@ async def self_(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/agent/members")
 async def members(agent: Agent, request: Request) -> Response:
-    """List the members of the LAN gossip pool or, with `?wan`, of the WAN gossip pool."""
+    """List the members of the LAN gossip pool or, with `?wan=1`, of the WAN gossip pool."""
     wan, segment = is_on(request, "wan"), request.get("segment")
     if segment and wan:
         refuse(400, "Cannot provide a segment with wan=true")
@@ -88,7 +88,7 @@ async def members(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/agent/join/")
 async def join(agent: Agent, request: Request) -> Response:
-    """Join the LAN gossip pool, or with `?wan` the WAN pool, through the address in the path."""
+    """Join the LAN gossip pool, or with `?wan=1` the WAN pool, through the address in the path."""
     await need_agent(agent, request, WRITE)
     await (agent.datacenters if is_on(request, "wan") else agent).join(request.rest)
     return empty()
@@ -208,7 +208,7 @@ async def monitor(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/agent/token/")
 async def token(agent: Agent, request: Request) -> Response:
-    """Set the agent's ACL token that the path names, such as `default` or `replication`."""
+    """Set one of the agent's ACL tokens; the path ends with the token name, such as `default`."""
     if not agent.settings.acl_enabled:
         refuse(401, "ACL support disabled")
     await need_agent(agent, request, WRITE)
