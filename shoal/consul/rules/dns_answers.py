@@ -255,7 +255,7 @@ def soa_record(config: DnsConfig, serial: int) -> Record:
 def servers_answer(
     config: DnsConfig, kind: str, serial: int, servers: Iterable[Mapping[str, Any]]
 ) -> Answer:
-    """Return the answer to an SOA or NS query, which names the servers of the Consul domain."""
+    """Answer an SOA or NS query, listing `servers` as the name servers of the Consul domain."""
     names, addresses = list[Record](), list[Record]()
     for server in servers:
         node, ttl = server["Node"], config.node_ttl

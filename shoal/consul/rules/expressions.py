@@ -1,4 +1,7 @@
-"""User-supplied regular expressions, run by RE2 as in Consul, so that matching time is bounded."""
+"""Compiles user-supplied regular expressions with RE2, which matches in linear time.
+
+Consul's regular expressions also use the RE2 syntax.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ _OPTIONS.max_mem = 1 << 20
 
 
 class BadExpression(ValueError):
-    """A string is not a valid regular expression; the error message follows Go's wording."""
+    """A string is not a valid regular expression in the RE2 syntax."""
 
 
 @lru_cache(256)

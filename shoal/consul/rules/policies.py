@@ -1,4 +1,4 @@
-"""Parses Consul's ACL rules, with Consul's error messages.
+"""Parses Consul's ACL rules.
 
 Rules for unknown resource types are ignored, as in Consul, although the ACL parser of `kvstore`
 rejects such rules. Rules are case-insensitive, except for labels such as key prefixes and service
@@ -19,11 +19,15 @@ from kvstore.errors import RulesError
 
 
 class BadRules(ValueError):
-    """ACL rules cannot be parsed; the error message follows Consul's wording."""
+    """ACL rules cannot be parsed.
+
+    The error message follows Consul's wording, unless the error is a syntax error other than a
+    missing closing brace.
+    """
 
 
 class GrantsNothing(BadRules):
-    """An ACL rule is malformed and has no effect, such as `agent = "read"` without a block.
+    """An ACL rule lacks its block, as in `agent = "read"`, or has an invalid `intentions` level.
 
     Consul rejects such rules, but policies that Shoal has already stored may contain them.
     """
@@ -59,12 +63,13 @@ def read_rules(
             1.4.
         capitals: Whether to accept access levels with capital letters, such as "READ". Older Shoal
             servers reject such levels.
-        is_new: Whether to reject rules that grant nothing, like `agent = "read"` without a block.
-            Stored policies may contain such rules.
+        is_new: Whether to reject a rule that lacks its block, such as `agent = "read"`, or that has
+            an invalid `intentions` level. Stored policies may contain such rules.
 
     Raises:
         BadRules: `text` is neither HCL nor JSON, or a rule has an unknown level.
-        GrantsNothing: `is_new` is true, and a rule grants nothing.
+        GrantsNothing: `is_new` is true, and a rule lacks its block or has an invalid `intentions`
+            level.
 
     >>> [str(rule) for rule in read_rules('key "a" { policy = "read" } fish "b" { }')]
     ['key "a" { policy = "read" }']
