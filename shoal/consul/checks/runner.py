@@ -79,7 +79,7 @@ class Checks:
         rng: Chooses the random delay, of up to one interval, before a periodic check's first run.
 
     Attributes:
-        output_max: The maximum size of each check's stored output, in bytes.
+        output_max: The maximum size of each periodic check's stored output, in bytes.
     """
 
     def __init__(

@@ -21,7 +21,10 @@ if TYPE_CHECKING:
 
 @route("PUT", "/v1/event/fire/")
 async def fire(agent: Agent, request: Request) -> Response:
-    """Fire a user event in the requested datacenter; agents that match its filters deliver it."""
+    """Fire a user event in the requested datacenter.
+
+    Agents that do not match the event's filters ignore the event.
+    """
     event: dict[str, Any] = {
         "ID": str(uuid4()),
         "Name": request.named("Missing name"),
@@ -56,7 +59,7 @@ async def fire(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/event/list")
 async def every(agent: Agent, request: Request) -> Response:
-    """List the events that this agent has received; with `?index=`, wait for a new event."""
+    """List the events that this agent received recently; with `?index=`, wait for a new event."""
     reading = request.reading()
     until = asyncio.get_running_loop().time() + reading.wait
     has_waited = False

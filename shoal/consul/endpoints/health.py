@@ -42,7 +42,7 @@ async def checks(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/health/state/")
 async def state(agent: Agent, request: Request) -> Response:
-    """List all checks that have the status named in the path."""
+    """List the checks that have the status named in the path; "any" matches every status."""
     wanted, meta = request.named("Missing check state"), node_meta(request)
     render, origin = partial(filtered, request, CHECK_FIELDS), near(agent, request)
     reply = await agent.read_json(request, render, health.status, wanted, meta, origin)

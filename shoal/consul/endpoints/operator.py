@@ -61,7 +61,7 @@ async def raft_configuration(agent: Agent, request: Request) -> Response:
 
 @route("DELETE", "/v1/operator/raft/peer")
 async def remove_peer(agent: Agent, request: Request) -> Response:
-    """Remove a permanently failed server from the Raft configuration."""
+    """Request that the leader remove a server, such as a failed one, from the Raft cluster."""
     id_, address = request.get("id"), request.get("address")
     if not id_ and not address:
         ways = "either ?id with the server's ID or ?address with IP:port of peer to remove"

@@ -1,4 +1,4 @@
-"""`/v1/query`: prepared queries, which are stored once and executed by name."""
+"""`/v1/query`: prepared queries, which are stored once and executed by name or ID."""
 
 from __future__ import annotations
 
@@ -111,7 +111,10 @@ async def get(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/query/*/explain")
 async def explain(agent: Agent, request: Request) -> Response:
-    """Return the prepared query that the name in the URL path selects; a template is rendered."""
+    """Return the prepared query that matches the name in the URL path.
+
+    If the query is a template, the result has the template's variables filled in.
+    """
     reply = await agent.read(request, queries.explain, request.rest)
     return json_of({"Query": _found(reply)} | _meta(reply), headers=reply.all_headers)
 
@@ -135,7 +138,7 @@ def _meta(reply: Reply) -> dict[str, Any]:
 
 @route("GET", "/v1/query/*/execute")
 async def execute(agent: Agent, request: Request) -> Response:
-    """Execute a prepared query; if no local instance matches, fail over to other datacenters."""
+    """Execute a prepared query; if no instance matches, try the query's failover datacenters."""
     limit = request.get("limit")
     if limit and not re.fullmatch(r"[-+]?[0-9]+", limit):
         refuse(500, f'Bad limit: strconv.Atoi: parsing "{limit}": invalid syntax')

@@ -80,7 +80,10 @@ async def renew(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/session/info/")
 async def info(agent: Agent, request: Request) -> Response:
-    """Return a list with the session whose ID is in the URL path; [] if unknown or unreadable."""
+    """Return a one-item list with the session whose ID is in the URL path.
+
+    The list is empty if the session is unknown, or if the request may not read the session.
+    """
     reply = await agent.read_json(request, None, sessions.info, request.named("Missing session"))
     return json_of(reply.value, headers=reply.headers)
 

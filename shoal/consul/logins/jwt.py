@@ -67,8 +67,8 @@ class Settings:
             `list.NAME`.
         expiration_leeway: Seconds for which a token without an `exp` claim remains valid after the
             later of its `nbf` and `iat` times.
-        start_leeway: Seconds before its `exp` time at which a token without `nbf` and `iat` claims
-            becomes valid.
+        start_leeway: A token without `nbf` and `iat` claims becomes valid this many seconds before
+            its `exp` time.
         skew: The allowed clock skew between the issuer and this server, in seconds.
     """
 
@@ -136,7 +136,7 @@ def verify(token: str, keys: Iterable[Any], settings: Settings) -> dict[str, Any
 
     Args:
         token: The encoded JWT, which one of `keys` must have signed.
-        keys: Public keys, in PEM or as PyJWT objects.
+        keys: Public keys, in PEM or as key objects of the `cryptography` library.
         settings: The conditions that the token must meet.
 
     Raises:

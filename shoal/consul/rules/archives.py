@@ -1,4 +1,6 @@
-"""Snapshot files: compressed archives with checksums, in the format of `consul snapshot save`.
+"""Snapshot files: compressed archives with checksums, in the layout of `consul snapshot save`.
+
+Only the layout is Consul's. In an archive that Shoal saves, `state.bin` is a `kvstore` snapshot.
 
 Source: Consul snapshot/archive.go.
 """
