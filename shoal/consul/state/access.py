@@ -38,7 +38,7 @@ class Access(Protocol):
 
 
 class Everything:
-    """Grants every permission; used when ACLs are disabled."""
+    """Grants every permission; used for internal access, and when ACLs are disabled."""
 
     lists_need_right = False
 

@@ -1,10 +1,10 @@
 """Checks a write's permission for each record that it changes, during a rolling upgrade.
 
 Older servers do not check the permission for every record that a write changes. All servers must
-apply a log entry identically, so no server makes these per-record checks while applying log entries
-until the last server is upgraded. During the upgrade, an upgraded server first runs each write that
-it receives as a dry run with the per-record checks. The server rejects a forbidden write instead of
-sending the write to the leader.
+apply a log entry identically. Until the last server is upgraded, all servers therefore apply log
+entries without these per-record checks. During the upgrade, an upgraded server first runs each
+write that it receives as a dry run with the per-record checks. The server rejects a forbidden write
+instead of sending the write to the leader.
 """
 
 from __future__ import annotations

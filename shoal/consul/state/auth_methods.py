@@ -1,7 +1,7 @@
 """Reads and writes auth methods, binding rules, and the ACL tokens that logins create.
 
-Servers that predate auth methods reject the functions of this module. Upgraded servers therefore
-also reject changes to auth methods and binding rules, and logins, until all servers are upgraded.
+Servers that predate auth methods reject the functions of this module. Until all servers are
+upgraded, the upgraded servers also reject logins and changes to auth methods and binding rules.
 Otherwise the replicas would diverge.
 
 The behavior follows Consul's HTTP API documentation and the responses of Consul 1.7.3.
@@ -209,7 +209,7 @@ def log_in(state: Draft, name: str, token: Record) -> Record:
 
 
 def log_out(state: Draft, secret: str) -> bool:
-    """Delete the token with the given secret, if a login created the token."""
+    """Delete the token with the given secret; deny the request unless a login created the token."""
     token = token_of(state, secret)
     if token is None:
         raise ConsulError(403, "ACL not found")

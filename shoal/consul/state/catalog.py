@@ -1,4 +1,4 @@
-"""`/v1/catalog`: registers and lists nodes, services and checks, and checks ACL permissions.
+"""`/v1/catalog`: registers and lists nodes, services and checks, subject to ACL permissions.
 
 Source: Consul agent/consul/catalog_endpoint.go, agent/consul/acl.go.
 """
@@ -263,8 +263,8 @@ def holdings(state: Reader, name: str) -> Found:
     The `consul` service and the `serfHealth` check are omitted, because the leader writes them.
 
     A service and its checks are included only if the token has `service:read` for the service, or
-    `node:write` for the node. An agent's token has `node:write`, and the agent must see an obsolete
-    service in order to deregister the service.
+    `node:write` for the node. `node:write` is sufficient because an agent's token has that
+    permission, and the agent must see an obsolete service in order to deregister the service.
     """
     record = find_node(state, name)
     if record is None or not state.access.allows("node", record["Node"], READ):

@@ -74,7 +74,8 @@ def instances(state: Reader, name: str, tags: list[str], meta: dict[str, str]) -
     """Yield the instances of the service `name`, each with its node and its health checks.
 
     Only instances that match `tags` and the node metadata `meta`, and that the request may read,
-    are included. A record without tags has None for its tags; `service` converts None to [].
+    are included. A record without tags has None for its tags; the function `service` converts None
+    to [].
     """
     checks_at = cache(partial(checks_by_service, state))
     for record, instance in instances_of(state, name):

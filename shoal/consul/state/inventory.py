@@ -142,7 +142,7 @@ def describe_service(service: Record) -> Record:
 
 
 def tagged(record: Record) -> Record:
-    """Return a service or check record whose `Tags` or `ServiceTags` is [] instead of None."""
+    """Return the service or check `record`, with None in `Tags` or `ServiceTags` replaced by []."""
     name = "Tags" if "Tags" in record else "ServiceTags"
     return record if record[name] is not None else record | {name: []}
 
