@@ -160,7 +160,7 @@ def create(state: Draft, token: Record, ttl: int, expires: float = 0.0) -> Recor
     Args:
         state: The write's view of the replicated state.
         token: The token's fields, including `AccessorID` and `SecretID`.
-        ttl: Nanoseconds after which the token expires; 0 for never.
+        ttl: Nanoseconds after which the token expires; 0 for no TTL.
         expires: The time at which the token expires, in seconds since 1970; 0 for none. Only one of
             `ttl` and `expires` may be set.
     """

@@ -89,7 +89,8 @@ class Runner:
                 waiting for.
 
         Returns:
-            Only with `once`: the exit code of a command that failed, or 0 if no command failed.
+            The exit code of a command that failed, or 0 if no command failed. The method returns
+            only if `once` is true.
 
         Raises:
             TemplateFault: A template cannot be rendered.
@@ -149,7 +150,7 @@ class Runner:
                 return
 
     def _watch(self, used: frozenset[Lookup]) -> None:
-        """Start a watcher thread for each new lookup in `used`, and stop watching other lookups."""
+        """Start a watcher thread for each new lookup in `used`; stop watching unused lookups."""
         with self._news:
             for lookup in self._watched - used:
                 self._watched.discard(lookup)
