@@ -59,8 +59,8 @@ class Lookups:
     def keys(self, text: str, table: str, *names: str) -> Iterable[str]:
         """Return the store keys of the records whose indexed field equals `text`, ignoring case.
 
-        Only the records of `table` whose primary key starts with `names` are searched. `text_of`
-        selects the indexed field, such as a policy's name.
+        Only the records of `table` whose primary key starts with the components `names` are
+        searched. `text_of` selects the indexed field, such as a policy's name.
         """
         directory = path(table, *names, "")
         index = self._indexes.get(directory)

@@ -54,7 +54,10 @@ def delete(state: Draft, secret: str) -> bool:
 
 
 def token(state: Reader, secret: str) -> Found:
-    """Return a token in the legacy format, or None if it cannot be represented in that format."""
+    """Return a token in the legacy format.
+
+    The result is None if the token is unknown, or cannot be represented in that format.
+    """
     record = token_of(state, secret)
     if record is None or not _is_old(record):
         return state.found(None, "tokens")

@@ -20,7 +20,7 @@ _TABLES: Final = ("nodes", "services", "checks")
 
 
 def nodes(state: Reader) -> Found:
-    """Return the nodes, with their services and checks, that the request may read."""
+    """Return each node that the request may read, with its readable services and checks."""
     shown = [
         _whole(state, node)
         for node in state.records("nodes")

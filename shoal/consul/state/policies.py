@@ -32,7 +32,7 @@ _ALLOWED: Final = "Only alphanumeric characters, '-' and '_' are allowed"
 
 
 def put_policy(state: Draft, policy: Record, is_new: bool) -> Record:
-    """Write a policy, and return the stored record."""
+    """Write a policy, and return the stored policy in the response format."""
     need(state.access, "acl", "", WRITE)
     id_, name = policy["ID"], policy["Name"]
     check_home(state, "policies", "" if is_new else id_)
@@ -73,7 +73,7 @@ def delete_policy(state: Draft, id_: str) -> bool:
 
 
 def policy(state: Reader, id_: str, name: str) -> Found:
-    """Return a policy by its id or its name, or None."""
+    """Return a policy by its ID or its name, or None."""
     need(state.access, "acl", "", READ)
     if id_:
         check_id(id_, "policy")
@@ -117,7 +117,7 @@ def _check_rules(state: Reader, text: str) -> None:
 
 
 def put_role(state: Draft, role: Record, is_new: bool) -> Record:
-    """Write a role, and return the stored record."""
+    """Write a role, and return the stored role in the response format."""
     need(state.access, "acl", "", WRITE)
     id_, name = role["ID"], role["Name"]
     check_home(state, "roles", "" if is_new else id_)
@@ -149,7 +149,7 @@ def delete_role(state: Draft, id_: str) -> bool:
 
 
 def role(state: Reader, id_: str, name: str) -> Found:
-    """Return a role by its id or its name, or None."""
+    """Return a role by its ID or its name, or None."""
     need(state.access, "acl", "", READ)
     if id_:
         check_id(id_, "role")

@@ -17,7 +17,8 @@ COPIED: Final = "copied"
 def primary_of(state: Draft) -> str:
     """Return the primary datacenter, or "" if the local datacenter is the primary.
 
-    The result is also "" while `state.checks_records` is false, which is during a rolling upgrade.
+    The result is also "" while `state.checks_records` is false, which is the case until all servers
+    have been upgraded.
     """
     settings = state.record("settings", "acl") if state.checks_records else None
     return "" if settings is None else str(settings.get("Primary", ""))

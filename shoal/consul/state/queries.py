@@ -165,7 +165,10 @@ def queries(state: Reader) -> Found:
 
 
 def explain(state: Reader, name: str) -> Found:
-    """Return the prepared query that `name` resolves to, or None; a template is rendered."""
+    """Return the prepared query that `name` resolves to, or None.
+
+    If `name` resolves to a template, the result is the template rendered for that name.
+    """
     record = resolve(state, name)
     if record is not None and not _may(state.access, record, READ):
         raise denied()

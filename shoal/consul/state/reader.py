@@ -1,4 +1,4 @@
-"""A request's view of the state: records, their indexes, and the request's permissions."""
+"""A request's read-only view of the replicated state, and the result types of reads."""
 
 from __future__ import annotations
 
@@ -35,7 +35,8 @@ class Found:
 
     Attributes:
         value: The value that was read.
-        index: The store index at which the value last changed, for the `X-Consul-Index` header.
+        index: The store index for the `X-Consul-Index` header. Typically, this is the index of the
+            last change to the tables that were read.
         watch: The store key or key prefix that a blocking query watches for changes to the result.
         seen: The store's applied index at the time of the read. A blocking query waits for changes
             after this index.
@@ -50,8 +51,9 @@ class Found:
 class Shown:
     """A list of rows that are converted to the response format lazily, during iteration.
 
-    With lazy conversion, a long list blocks the event loop for only about a tenth of the time.
-    Rows are immutable, so the list reflects the state at the time the list was created.
+    A long list therefore blocks the event loop only about a tenth as long as it would if all rows
+    were converted in advance. Rows are immutable, so the list reflects the state at the time the
+    list was created.
 
     Args:
         rows: The stored rows to convert.
@@ -111,7 +113,10 @@ class Reader:
         return None if row is None else _record(row)
 
     def records(self, table: str, *names: str) -> Iterator[Record]:
-        """Yield the records of `table` whose primary key starts with `names`, sorted by key."""
+        """Yield the records of `table` whose primary key starts with the components `names`.
+
+        The records are sorted by key.
+        """
         return map(_record, self._rows(path(table, *names, "")))
 
     def matching(self, text: str, table: str, *names: str) -> Iterator[Record]:

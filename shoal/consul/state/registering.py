@@ -64,7 +64,7 @@ def put_node(state: Draft, node: Record) -> None:
 
 
 def _node_with_id(state: Draft, id_: str) -> Record | None:
-    """Return the node with an id, or None."""
+    """Return the node whose ID is `id_`, or None."""
     known = state.record("nodeids", id_.lower())
     node = None if known is None else find_node(state, known["Node"])
     # Old data may map an ID to a node name that now belongs to another node.
@@ -159,7 +159,7 @@ def _delete_node(state: Draft, node: str) -> None:
 
 
 def delete_service(state: Draft, node: str, service_id: str) -> None:
-    """Delete a service of a node with its checks."""
+    """Delete a service instance of a node, and that instance's checks."""
     service = find_service(state, node, service_id)
     if service is not None:
         _need_either(state, node, service["Service"])
@@ -201,7 +201,10 @@ def _delete_check(state: Draft, check: Record) -> None:
 
 
 def _need(state: Draft, kind: str, *names: str) -> None:
-    """Reject a request that lacks write permission on the resource `kind` for any of `names`."""
+    """Require write permission for each of `names`, which are resources of the type `kind`.
+
+    Nothing is checked unless `state.checks_records` is true.
+    """
     for name in names if state.checks_records else ():
         need(state.access, kind, name, WRITE)
 

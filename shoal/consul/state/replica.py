@@ -434,7 +434,7 @@ def _rejection(error: Exception) -> bytes:
 
 
 def split_found(data: bytes) -> tuple[bytes, int]:
-    """Split an encoded read response into the result, left encoded, and the applied index.
+    """Split an encoded read response into the still-encoded result and the applied index.
 
     The applied index is the store's index at the time of the read (`Found.seen`).
 
