@@ -95,7 +95,7 @@ async def agree_on_key(settings: Settings, own: socket.socket) -> bytes:
 
 
 async def _have_none(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:  # noqa: ARG001
-    """Respond to a peer that this server has no gossip encryption key yet."""
+    """Send the key response of a server that has no gossip encryption key yet."""
     writer.write(b"\0")
     writer.close()
 

@@ -107,7 +107,7 @@ def _variable(name: str) -> str:
 
 
 def _flags(arguments: Sequence[str]) -> dict[str, str]:
-    """Parse a command line by the rules of Go's `flag` package."""
+    """Parse flags in the syntax of Go's `flag` package; reject any argument that is not a flag."""
     flags: dict[str, str] = {}
     words = iter(arguments)
     for word in words:

@@ -1,7 +1,7 @@
 """The part of HTTP/2 that a gRPC server needs, without sockets.
 
-`connection` parses what a client sends and `sending` writes the responses; both use `frames` and
-`headers`.
+`connection` parses what a client sends, and `sending` writes the responses. `frames` defines the
+frame format, and `headers` implements HPACK.
 
 The `h2` package is not used, because it is slower. With 64 clients, a server built on `h2` handled
 a third as many requests as this implementation, and grpcio's server handled a fifth as many. This

@@ -61,5 +61,5 @@ def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
 
 
 def number_frame(kind: int, stream: int, number: int) -> bytes:
-    """Return a frame whose payload is one number: WINDOW_UPDATE or RST_STREAM."""
+    """Encode a WINDOW_UPDATE or RST_STREAM frame, whose payload is the 32-bit integer `number`."""
     return frame(kind, 0, stream, NUMBER.pack(number))

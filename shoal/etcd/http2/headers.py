@@ -1,9 +1,10 @@
 """HPACK header blocks: decodes request headers, and encodes the server's few response headers.
 
-A client's requests usually have the same headers, unless the requests carry a deadline. The reader
-therefore caches small decoded blocks. This module decodes uncached blocks itself, five times as
-fast as the `hpack` package does. The module uses `hpack` only for Huffman decoding and the static
-table. The encoder does not use HPACK's dynamic table.
+A client's requests usually have the same headers, so the reader caches small decoded blocks.
+Requests with a deadline rarely hit the cache, because their `grpc-timeout` header varies. This
+module decodes uncached blocks itself, five times as fast as the `hpack` package does. The module
+uses `hpack` only for Huffman decoding and the static table. The encoder does not use HPACK's
+dynamic table.
 
 Source: RFC 7541.
 """

@@ -138,11 +138,11 @@ class Backend:
         return user_of(caller, self.tokens, by_certificate=self._by_certificate)
 
     def changing(self, name: str) -> Respond:
-        """Return a handler for the method `name` that replicates each request through the log."""
+        """Return a handler that replicates each request for the method `name` through the log."""
         return lambda message, caller: self.change(name, message, caller)
 
     def administering(self, name: str) -> Respond:
-        """Return a handler for the method `name` that replicates each request through the log.
+        """Return a handler that replicates each request for the method `name` through the log.
 
         Before responding, the handler waits until this server has applied the request. If that wait
         times out, the handler still returns the response, because the request has succeeded.
@@ -233,7 +233,7 @@ class Backend:
     async def until_acknowledged(self) -> None:
         """Wait until the local replica has applied every write that this server acknowledged.
 
-        A follower relays the leader's response to the client before applying the entry itself. If
+        A follower may relay the leader's response to a client before applying the entry itself. If
         the follower is partitioned from the leader between those two steps, this method returns
         after an election timeout, and the follower serves reads from its stale replica.
         """
@@ -265,7 +265,7 @@ class Backend:
                 return
 
     async def catch_up(self) -> None:
-        """Wait until the local replica has every write acknowledged before this call."""
+        """Wait until the local replica has applied all previously acknowledged writes."""
         try:
             await self.node.catch_up()
         except ShoalError as error:
