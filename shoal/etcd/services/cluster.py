@@ -59,8 +59,8 @@ class Server:
         raft_id: The Raft ID; "" if the server has not joined yet.
         name: The name; "" if it is not known.
         client_urls: The URLs at which the server serves clients.
-        peer_urls: The URLs at which other servers reach it.
-        is_learner: Whether the server is a non-voter until an operator promotes it.
+        peer_urls: The peer URLs that the member list shows for the server.
+        is_learner: Whether the server was added as a learner and has not been promoted yet.
         level: The server's feature level, a number that increases with each release that adds a
             feature that all servers must support.
     """

@@ -2,8 +2,8 @@
 
 The replica first runs the request with `count_only`, which checks the request and the user's
 permissions. A read in ascending key order then selects its key-value records in pages, all at the
-same revision, unless the read has a limit and is at the current revision. Any other read selects
-its records in one step. In both cases, the records are encoded in small batches.
+same revision. A read in any other order selects its records in one step, and so does a read with a
+limit at the current revision. In all cases, the records are encoded in small batches.
 """
 
 from __future__ import annotations

@@ -28,10 +28,10 @@ _FOR_LEARNERS: Final = ("/Status", "/Snapshot")
 
 
 class LeaderGuard:
-    """Rejects calls that need a leader while there is none, and most calls to a learner.
+    """Rejects calls that require a leader while there is none, and most calls to a learner.
 
-    Open streams that require a leader are closed after `LEADERLESS` election timeouts without a
-    leader.
+    A call requires a leader if it has the metadata `hasleader`. Open streams that require a leader
+    are closed after `LEADERLESS` election timeouts without a leader.
 
     Args:
         backend: This server's access to the cluster state.

@@ -1,4 +1,4 @@
-"""The Maintenance service: status and maintenance of the server that receives the call."""
+"""The Maintenance service: status, alarms, checksums, snapshots and leadership transfer."""
 
 from __future__ import annotations
 
