@@ -168,7 +168,7 @@ class WanPool:
         await self._member.fire(EVENT + datacenter, event)
 
     async def gossip_keys(self, change: KeyChange | None, key: bytes) -> KeysAnswered:
-        """Request that all WAN members apply `change` with `key` to their gossip keyrings.
+        """Request that all WAN members install, use or remove the gossip encryption key `key`.
 
         If `change` is None, request the members' installed keys instead.
         """
@@ -188,7 +188,7 @@ class WanPool:
                     await node.fire(prefix + name.decode(errors="replace"), payload)
 
     async def look(self, node: ConsulNode) -> None:
-        """Periodically join the local datacenter's servers that are missing from the WAN pool.
+        """Periodically add any missing servers of the local datacenter to the WAN pool.
 
         Run until cancelled.
         """

@@ -67,7 +67,7 @@ class Bodies:
             self._size += size
 
     def _make_room(self, limit: int) -> None:
-        """Abort the oldest incomplete bodies until the rest total at most `limit` bytes."""
+        """Abort incomplete bodies, oldest first, until at most `limit` bytes remain buffered."""
         while self._size > limit:
             oldest = next(iter(self._sizes))
             self._size -= self._sizes.pop(oldest)

@@ -3,7 +3,7 @@
 | client behaviour | consequence |
 |---|---|
 | sends no or partial request headers | disconnected after `HEAD_TIME` seconds |
-| is among over `SILENT_MAX` clients with incomplete headers | the oldest are disconnected |
+| sends partial headers | disconnected, oldest first, if more than `SILENT_MAX` clients do so |
 | does not finish the TLS handshake | disconnected after `HANDSHAKE_TIME` seconds |
 | is idle between requests | disconnected after 2 minutes, or when file descriptors run low |
 | exceeds `http_max_conns_per_client` connections | the new connection gets status 429 |
@@ -140,7 +140,8 @@ class ConnectionLimiter:
     def _oldest_surplus(self) -> list[tuple[_Connection, float]]:
         """Return the oldest connections that must be closed to satisfy the connection limits.
 
-        Each connection is paired with the time at which it became idle or began its headers.
+        Each connection is paired with the time at which it became idle, or at which the wait for
+        its request headers began.
         """
         surplus = max(0, len(self.silent) - SILENT_MAX)
         oldest = [*islice(self.silent.items(), surplus)]

@@ -39,10 +39,12 @@ class Reading:
     Attributes:
         consistency: "leader", "consistent" or "stale".
         index: The `X-Consul-Index` of an earlier response. The read blocks until the result's index
-            is higher, for at most `wait` seconds. With 0, the read returns immediately.
-        wait: The maximum time to wait, in seconds.
+            is higher, or until about `wait` seconds have passed. With 0, the read returns
+            immediately.
+        wait: The time to wait for a change, in seconds, before random jitter is added.
         max_stale: For a stale read on a server, the maximum time in seconds since the server's last
-            contact with the leader; None for no limit. After that time, the leader serves the read.
+            contact with the leader; None for no limit. If the last contact is older, the read uses
+            the "leader" consistency mode instead.
     """
 
     consistency: str = "leader"
@@ -231,8 +233,8 @@ def check_namespace(request: Request) -> None:
     If the namespace were ignored, a request meant for one namespace would apply to all data.
 
     Raises:
-        ConsulError: The request names a namespace, and Consul Enterprise supports namespaces on the
-            request's path.
+        ConsulError: The request names a namespace, and its path matches `_SPACED`. On other paths,
+            the namespace is ignored.
     """
     if request.headers.get("x-consul-namespace"):
         where = 'header: "X-Consul-Namespace"'

@@ -114,7 +114,7 @@ class HttpServer:
         The address of a disabled listener is `("", 0)`.
 
         Raises:
-            ConfigurationError: The certificates are invalid.
+            ConfigurationError: The TLS settings or certificates are invalid.
             OSError: A port is in use.
         """
         settings = self._agent.settings
@@ -205,8 +205,8 @@ class HttpServer:
         """Return the path to redirect to, None if `path` needs no redirect.
 
         A path is redirected if it is not normalized, or if it lacks the final slash of a route or
-        of the web UI. `raw`, the path before percent-decoding, determines whether the path is
-        normalized, so a percent-encoded slash in a name does not cause normalization.
+        of the web UI. The normalization check uses `raw`, the path before percent-decoding, so
+        percent-encoded slashes in a name do not cause a redirect.
         """
         cleaned = None if _clean(raw) is None else _clean(path)
         if cleaned is None and route is None:
