@@ -36,7 +36,7 @@ class NotASnapshot(ValueError):
 
 
 def read_database(data: bytes) -> State:
-    """Parse a file from `etcdctl snapshot save`, or a copy of etcd's database file, to a `State`.
+    """Parse a file from `etcdctl snapshot save`, or a copy of etcd's database, into a `State`.
 
     Raises:
         NotASnapshot: The data is damaged, or is not an etcd snapshot.

@@ -71,9 +71,9 @@ def prepare(snapshot: Path, directory: Path, *, bump_revision: int = 0) -> str:
 
     Return a summary for the user, which contains the number of keys and the revision.
 
-    The restored cluster does not generate a lease ID that the old cluster generated after the
-    snapshot was saved, because clients may still hold such an ID. As with
-    `etcdutl snapshot restore`, the revision numbers stay unchanged by default.
+    Clients may still hold lease IDs that the old cluster generated after the snapshot was saved, so
+    the restored cluster does not generate those IDs again. As with `etcdutl snapshot restore`, the
+    revision numbers stay unchanged by default.
 
     Args:
         snapshot: A snapshot of etcd or of `shoal etcd`.
@@ -159,7 +159,8 @@ def _is_new(backend: Backend) -> bool:
     """Return whether the cluster still has its initial, empty state.
 
     Revision 1 does not prove that the state is new, because a restored snapshot without keys can
-    also have revision 1. A restored state always has an applied index of at least `MARGIN`.
+    also have revision 1. A state that `prepare` has staged has an applied index of at least
+    `MARGIN`.
     """
     return backend.etcd.revision == 1 and backend.etcd.store.applied_index < MARGIN
 
@@ -167,8 +168,9 @@ def _is_new(backend: Backend) -> bool:
 def _has_imported(etcd: Etcd, exported: bytes) -> bool:
     """Return whether a cluster that is no longer new began with an import, not with a write.
 
-    The import of a staging file from Shoal 0.1 leaves the applied index below `MARGIN`. Such an
-    import is recognised by comparing the keys at the revision of the serialised state `exported`.
+    The import of a staging file from Shoal 0.1 leaves the applied index below `MARGIN`. To
+    recognise such an import, this function compares the keys in `exported` with the cluster's keys
+    at the same revision.
     """
     if etcd.store.applied_index >= MARGIN:
         return True

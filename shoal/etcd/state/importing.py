@@ -31,7 +31,7 @@ def export_state(state: State) -> bytes:
 
 
 def import_state(exported: bytes) -> tuple[bytes, Store]:
-    """Decode the result of `export_state` to the two arguments of `State.restore`."""
+    """Decode the result of `export_state` into the two arguments of `State.restore`."""
     behind = _LENGTH + int.from_bytes(exported[:_LENGTH], "big")
     reader = SnapshotReader(Store.importer)
     reader.feed(exported[behind:])

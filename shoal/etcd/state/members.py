@@ -122,7 +122,7 @@ def _alarm(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _downgrade(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Validate, record or cancel a downgrade target version, which does not affect behaviour."""
+    """Validate, record or cancel a downgrade target version; the version has no other effect."""
     if message.action == _CANCEL:
         if not state.downgrade:
             raise refused("no inflight downgrade job")

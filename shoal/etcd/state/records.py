@@ -1,7 +1,7 @@
 """Encodes keys and values for etcd's messages, and caches the bytes for repeated reads.
 
-A Kubernetes API server reads the same pages of a large list repeatedly, and reads each key
-before writing it.
+The cache helps because a Kubernetes API server reads the same pages of a large list repeatedly, and
+reads each key before writing it.
 """
 
 from __future__ import annotations

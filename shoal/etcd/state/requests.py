@@ -29,7 +29,7 @@ def encode_request(method: str, user: str, message: bytes) -> bytes:
 
 
 def decode_request(data: bytes) -> tuple[str, str, bytes]:
-    """Return the method, the user and the message of a request without its prefix byte.
+    """Return a request's method, user and message; `data` must not include the prefix byte.
 
     Raises:
         ValueError: The bytes are not a request.
@@ -53,7 +53,7 @@ def encode_error(error: EtcdError) -> bytes:
 
 
 def decode_answer(data: bytes) -> tuple[int, bytes]:
-    """Decode a response to the revision and the protobuf message without its `ResponseHeader`.
+    """Return a response's revision and protobuf message; the message has no `ResponseHeader`.
 
     Raises:
         EtcdError: The response is an error.
