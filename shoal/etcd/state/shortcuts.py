@@ -1,6 +1,6 @@
 """Fast paths for the most common requests.
 
-The fast paths cover a read or write of one key, and the compare-and-swap that Kubernetes, Patroni
+The fast paths cover a read or put of one key, and the compare-and-swap that Kubernetes, Patroni
 and locks use. The responses and the resulting state are the same as with the general implementation
 in the module `operations`, which handles all other requests.
 """

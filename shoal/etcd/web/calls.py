@@ -242,8 +242,8 @@ class Telemetry:
     Attributes:
         started: The number of started calls, by path.
         handled: The number of completed calls, by path and status code.
-        received: The number of bytes received from clients.
-        sent: The number of bytes sent to clients.
+        received: The number of bytes received from gRPC clients.
+        sent: The number of bytes sent to gRPC clients.
     """
 
     def __init__(self) -> None:

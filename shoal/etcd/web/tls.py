@@ -28,7 +28,7 @@ def tls_context(settings: Settings) -> ssl.SSLContext:
 def _restrict(context: ssl.SSLContext, settings: Settings) -> None:
     """Apply the TLS version and cipher suite settings to `context`.
 
-    As in Go, the cipher suites apply only to TLS 1.2.
+    As in Go, the cipher suites do not apply to TLS 1.3.
     """
     minimum = _version("tls-min-version", settings.tls_min_version or "TLS1.2")
     maximum = _version("tls-max-version", settings.tls_max_version or "TLS1.3")
