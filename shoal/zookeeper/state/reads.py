@@ -209,7 +209,11 @@ def _missed(node: Node | None, kind: int, seen: int) -> EventType | None:
 
 
 def _set_watches(asker: Asker, reader: Reader) -> bytes:
-    """Restore the watches of a reconnected client, and send the events that it missed."""
+    """Restore the watches of a reconnected client.
+
+    A one-time watch that missed an event fires immediately. Missed events are not sent for
+    persistent watches.
+    """
     seen = reader.long()
     watches = asker.replica.zookeeper.watches
     for kind, watch in enumerate((watches.watch_data, watches.watch_data, watches.watch_children)):

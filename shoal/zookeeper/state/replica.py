@@ -2,7 +2,7 @@
 
 Requests and snapshots are encoded as follows:
 
-    request    its kind and its fields, in msgpack
+    request    the entry type and the request's fields, in msgpack
     snapshot   length of the header (8 bytes), the header in msgpack, the base class's snapshot
 
 All servers must apply an entry identically, even during a rolling upgrade, and an old log must
@@ -227,9 +227,10 @@ class ZookeeperReplica(FrontendReplica):
         return encode_result(applied.result)
 
     def _expire(self, now: int, wall: int = 0, limit: int | None = None) -> None:
-        """End the expired sessions, and delete empty containers and expired TTL znodes.
+        """End the expired sessions, and delete the expired containers and TTL znodes.
 
-        At most `limit` znodes are deleted; None means no limit.
+        A container expires when its last child is deleted. At most `limit` containers and TTL
+        znodes are deleted; None means no limit.
         """
         for session in self.zookeeper.tick(now, wall, limit=limit):
             self._forget(session)
@@ -297,9 +298,10 @@ class ZookeeperReplica(FrontendReplica):
         self.ended(session)
 
     def skip_to(self, index: int) -> None:
-        """Close all sessions, then advance past every zxid that a lost cluster has issued.
+        """Close all sessions, then advance the zxid to `index`.
 
-        This method is called after disaster recovery, with an `index` above those zxids.
+        This method is called during disaster recovery, with an `index` above every zxid that the
+        failed cluster has issued.
 
         The sessions are closed because session expiry is the only way in which ZooKeeper's protocol
         notifies clients that their watches are lost.

@@ -123,7 +123,7 @@ def read_change(op: int, reader: Reader) -> Change:
 
     Raises:
         ZookeeperError: The request type or the create mode is unknown.
-        JuteError: The request is truncated.
+        JuteError: The request is truncated, or contains a string that is not valid UTF-8.
     """
     if op in CREATES:
         path, data, acl = reader.text(), reader.buffer(), read_acl(reader)
