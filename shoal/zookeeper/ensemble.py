@@ -82,7 +82,7 @@ class ZookeeperNode(FrontendNode):
         """Configure this node so that, as leader, it makes the participants in `members` voters.
 
         `members` holds the `server.N` lines of `zoo.cfg`. Every other server becomes an observer. A
-        live server that does not support the current state version is removed.
+        live server is removed if it does not support the format version of the replicated state.
         """
 
         def assign(raft_id: str, name: str) -> Assignment:

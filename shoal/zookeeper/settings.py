@@ -91,7 +91,8 @@ class Security:
             scheme; None if the scheme is disabled.
         required_schemes: A client must authenticate with at least one of these schemes. If the set
             is empty, authentication is optional.
-        ensemble_names: The ensemble names that clients may request; if empty, any name is accepted.
+        ensemble_names: The names that a client may send with the "ensemble" authentication scheme.
+            If the set is empty, any name is accepted.
         audits: Whether write requests are recorded in the audit log.
     """
 
@@ -140,7 +141,7 @@ class Settings:
         enforces_quotas: Whether writes beyond a hard quota are rejected.
         metrics, admin: The addresses of the Prometheus endpoint and the admin server, or None.
         command_url: The path of the admin server's commands.
-        ignored: The keys in the configuration that have no effect on this server.
+        ignored: The ZooKeeper settings in the configuration that this server does not use.
         warnings: Messages to log at startup.
     """
 
@@ -269,9 +270,9 @@ def _data_directory(values: Values) -> Path:
     """Return the absolute path of `dataDir`.
 
     A relative path is resolved against the working directory. Shoal 0.1 resolved the path against
-    the directory of `zoo.cfg`. That older location is used instead if it contains data, or if it
-    contains `myid` and the new location does not exist. If both locations contain data,
-    `ConfigurationError` is raised.
+    the directory of `zoo.cfg`, so that location is still used if it contains data. That location is
+    also used if it contains `myid` and the path does not exist in the working directory. If both
+    locations contain data, `ConfigurationError` is raised.
     """
     text = values.text("dataDir")
     if not text:

@@ -94,11 +94,11 @@ class Values:
         folder: The directory of `zoo.cfg`.
 
     Attributes:
-        ignored: The given keys that have no effect.
+        ignored: The given ZooKeeper settings that this server does not use.
         warnings: Warnings about the settings, which the server logs at startup.
 
     Raises:
-        ConfigurationError: A key enables a feature that is not supported, or is unknown. An unknown
+        ConfigurationError: A key is unknown, or a key enables an unsupported feature. An unknown
             key with a prefix that plugins use, such as `admin.`, only adds a warning.
     """
 
@@ -147,8 +147,8 @@ class Values:
     def number(self, key: str, default: int, *, least: int = -1) -> int:
         """Return the setting `key` as an integer, or `default` if the key is absent.
 
-        A value below `least` raises `ConfigurationError`. The value -1 gives `default`, unless
-        `least` excludes -1.
+        A value below `least` raises `ConfigurationError`. If -1 is allowed, a value of -1 means
+        "use `default`".
         """
         text = self.text(key)
         value = parse_int(key, text) if text else default

@@ -202,7 +202,7 @@ class AccessLists:
             self._stored.pop(path, None)
 
     def on_event(self, event: WatchedEvent) -> Acl | None:
-        """Update the stored ACLs after the creation or deletion that `event` reports, if any.
+        """Update the stored ACLs if `event` reports that a node was created or deleted.
 
         Return the ACL of the event's node, or None if the node has the default open ACL.
         """
@@ -243,9 +243,8 @@ class Permits:
         changes: The requests.
         allows_ttl: Whether nodes with a time to live may be created.
         is_current: False to replay an entry with the rules of state format version 1. Under those
-            rules, system znodes can be deleted. Also, for the later checks in the transaction, a
-            new sequential znode's ACL is recorded under the requested path, which lacks the
-            sequence number.
+            rules, system znodes can be deleted. In addition, later requests in the transaction see
+            a new sequential znode's ACL at the path without the sequence number.
 
     Attributes:
         aversions: For each checked request, the ACL version of the znode that the request targets.
