@@ -57,7 +57,11 @@ def _import(arguments: Sequence[str], program: str) -> int:
     add = parser.add_argument
     add("directory", type=Path, metavar="DATADIR", help="ZooKeeper's dataDir")
     add("config", type=Path, metavar="zoo.cfg", help="the configuration of the new server")
-    add("--log-dir", type=Path, help="ZooKeeper's dataLogDir (default: dataLogDir in zoo.cfg)")
+    add(
+        "--log-dir",
+        type=Path,
+        help="ZooKeeper's dataLogDir (default: dataLogDir in zoo.cfg, unless DATADIR has a log)",
+    )
     add("--snapshot-only", action="store_true", help="accept a snapshot without a transaction log")
     add("--skip-digest", action="store_true", help="accept a tree that fails the digest check")
     options = parser.parse_args(arguments)

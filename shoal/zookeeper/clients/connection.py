@@ -298,7 +298,7 @@ class Connection(asyncio.Protocol):
             self._reject("unsupported request", "SASL" if op == Op.SASL else f"opcode {op}")
 
     def _delay_read(self) -> bool:
-        """Start waiting if the next queued read has a pending write; return whether it has one.
+        """Delay the next queued read if a write to its znode is pending; return whether it waits.
 
         One wait covers all requests that are already queued. Otherwise, each pipelined read of a
         frequently written znode would wait for another round of replication.

@@ -2,13 +2,13 @@
 
 ZooKeeper does not guarantee that a read without `sync` reflects a write that another server has
 acknowledged. In practice the read nearly always does, because ZooKeeper's leader sends a commit to
-all followers together, and programs rely on this behaviour.
+all followers at the same time. Some programs therefore rely on such reads being up to date.
 
-Shoal's Raft leader reports a commit to a follower only after that follower has acknowledged the
-entry. A follower that was not part of the quorum therefore applies the write a round trip later.
-However, such a follower normally receives the log entry before the writing client receives its
-response, so the follower can delay a read until the entry is applied. As in ZooKeeper, a read is
-likely, but not guaranteed, to see the write.
+Shoal's Raft leader usually reports a commit to a follower only after that follower has acknowledged
+the entry. A follower that was not part of the quorum may therefore apply the write a round trip
+later. However, such a follower normally receives the log entry before the writing client receives
+its response, so the follower can delay a read until the entry is applied. As in ZooKeeper, a read
+is likely, but not guaranteed, to see the write.
 """
 
 from __future__ import annotations

@@ -64,7 +64,8 @@ class Write:
         packets: The opcode and the body of each request.
         size: The total size of the requests and the identities, in bytes.
         on_done: Called when the local replica has applied the requests, or when the write has
-            failed or was cancelled after being proposed. Such a write may have been applied.
+            failed or was cancelled after being proposed. A failed or cancelled write may still have
+            been applied.
         proposal: The pending Raft proposal, if this write has a log entry to itself; otherwise
             None.
     """

@@ -1,4 +1,4 @@
-"""Reads key stores and trust stores in ZooKeeper's formats: PEM, PKCS12 and JKS.
+"""Reads key stores and trust stores in the PEM, PKCS12 and JKS formats.
 
 Source: OpenJDK JavaKeyStore.java and KeyProtector.java, for the JKS format.
 """

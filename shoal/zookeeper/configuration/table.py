@@ -1,7 +1,8 @@
 """Every setting of ZooKeeper 3.8 and 3.9, and how this server treats it.
 
-The parser, the manual and the tests all use this table. Settings are listed under their `zoo.cfg`
-names. Where the administrator's guide uses another name, both are listed.
+The configuration parser uses this table, and `docs/reference/zookeeper-settings.md` contains the
+same rows. Settings are listed under their `zoo.cfg` names. Where the administrator's guide uses
+another name, both are listed.
 
 Source: ZooKeeper's administrator's guide, QuorumPeerConfig.java, the system properties it reads.
 """
