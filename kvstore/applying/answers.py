@@ -2,8 +2,8 @@
 
 A command of a few bytes can request a result that is many times the size of the store. A program
 that sends results to clients should set a size limit (`answer_max` of `Store.apply` and
-`Store.query`). If the result of a successful command exceeds the limit, the store returns
-`AnswerTooLarge` instead, but the command still takes effect.
+`Store.query`). If the estimated size of a successful command's result exceeds the limit, the store
+returns `AnswerTooLarge` instead, but the command still takes effect.
 """
 
 from __future__ import annotations

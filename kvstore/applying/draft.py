@@ -90,7 +90,7 @@ class Draft:
         self.state.tree.keys.remove(key)
 
     def rearm(self, key: str, ttl: int) -> int:
-        """Schedule a restart of the key's TTL (`ttl` milliseconds) for the commit.
+        """Arrange for `commit` to restart the key's TTL of `ttl` milliseconds.
 
         Return the new expiry time, in milliseconds of logical time.
         """
@@ -242,9 +242,9 @@ class Draft:
         """Return whether the transaction left a key unchanged, so no change needs recording.
 
         The result is always False for a key that was passed to `force`. The result is also always
-        False if revisions are consecutive (`Config.counted_from` is set), because the client is
-        told the transaction's revision number, and a later command would reuse that number unless a
-        change is recorded.
+        False if revisions are consecutive (`Config.counted_from` is set). In that case the client
+        receives the transaction's revision number, and without a recorded change a later command
+        would reuse that number.
         """
         return not (self.state.counted_from or key in self._forced) and (
             before[CREATE_REVISION] == after[CREATE_REVISION]

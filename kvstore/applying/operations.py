@@ -290,7 +290,7 @@ def unlock(writer: Writer, command: Unlock) -> UnlockOk | Refusal:
 
 
 def _put_refused(state: State, command: Put, old: Record | None) -> Refusal | None:
-    """Return a refusal if a `Put` has an invalid field or the actor lacks permission, or None.
+    """Return a refusal if a `Put` has an invalid field or the actor lacks permission.
 
     `keep_value` is also refused for an absent key. This function does not check `cas`,
     `if_version`, `owner` or `ttl`.
@@ -341,7 +341,7 @@ def _write(
 
 
 def _mismatch(writer: Writer, command: Put | Delete, old: Record | None) -> Refusal | None:
-    """Return a refusal if the `cas` or `if_version` condition fails, or None."""
+    """Return a refusal if the `cas` or `if_version` condition fails; otherwise None."""
     key, cas, version = command.key, command.cas, command.if_version
     refusal = first_refusal(optional_fault("cas", cas), optional_fault("if_version", version))
     if refusal is not None:

@@ -265,7 +265,7 @@ def _allowed(state: State, command: Range | Count | Keys) -> tuple[Bounds, Filte
 
 
 def _names_fault(command: Keys) -> Refusal | None:
-    """Return a refusal if the fields of a `Keys` command are invalid, or None."""
+    """Return a refusal if the fields of a `Keys` command are invalid; otherwise None."""
     return first_refusal(
         text_fault("prefix", command.prefix, KEY_SIZE_LIMIT),
         text_fault("separator", command.separator, KEY_SIZE_LIMIT),
@@ -275,7 +275,7 @@ def _names_fault(command: Keys) -> Refusal | None:
 
 
 def _range_fault(state: State, command: Range) -> Refusal | None:
-    """Return a refusal if the options of a `Range` are invalid, or None."""
+    """Return a refusal if the options of a `Range` are invalid; otherwise None."""
     after = command.after
     if (
         after is None

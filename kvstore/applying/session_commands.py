@@ -108,7 +108,7 @@ def invalidate(state: State, command: Invalidate) -> CloseOk | Refusal:
 
 
 def tick(state: State, command: Tick) -> TickOk | Refusal:
-    """Expire the sessions and keys whose deadlines have passed."""
+    """Expire sessions and keys whose deadlines have passed; `command.limit` bounds the work."""
     if (refusal := number_fault("limit", command.limit, 1)) is not None:
         return refusal
     sessions, now, left = state.sessions, state.clock, command.limit
@@ -189,7 +189,7 @@ def _arm(state: State, session: Session) -> int | None:
 
 
 def session_fault(config: Config, command: SessionOpen) -> Refusal | None:
-    """Return a refusal if a `SessionOpen` command is invalid, or None."""
+    """Return a refusal if a `SessionOpen` command is invalid; otherwise None."""
     refusal = first_refusal(
         None if command.id is None else text_fault("id", command.id, NAME_SIZE_MAX),
         Malformed("id", "is empty") if command.id == "" else None,
