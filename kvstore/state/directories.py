@@ -3,8 +3,9 @@
 A directory is the part of a key up to and including a separator. A directory's index, like Consul's
 index for blocking queries, is the revision of the last change to any key below the directory. Every
 change to a key, including a deletion, updates the index of all the key's ancestor directories. The
-index of a directory never decreases, and changes only when a key below the directory changes. The
-root, "", is not stored, because its index is the store's revision.
+index of a directory never decreases. While the directory has keys, only a change below the
+directory increases the index. The root, "", is not stored; `Tree.visible_revision` computes the
+root's index.
 
 Each directory has a number, and each record stores its directory's number. A write can therefore
 update the indexes of all ancestor directories without slicing or hashing strings. Directory numbers
@@ -176,7 +177,7 @@ class Directories:
 
         Two conditions must hold. First, every directory must contain at least one of `changes`,
         directly or in a subdirectory. Second, a directory's revision must be at least the revision
-        of each change in the directory and of each subdirectory.
+        of each change in the directory, and at least the revision of each subdirectory.
 
         Args:
             changes: Pairs of a directory number and the revision of a change in that directory.

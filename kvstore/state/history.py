@@ -91,7 +91,10 @@ class History:
         return cast("list[Change]", self.changes[sequence - self.base :])
 
     def between(self, start: int, end: int) -> list[Change]:
-        """Return the changes with sequence numbers in [`start`, `end`), none of which is freed."""
+        """Return the changes with sequence numbers in [`start`, `end`).
+
+        The caller must ensure that these changes have not been freed.
+        """
         assert start >= self.freed, start
         return cast("list[Change]", self.changes[start - self.base : end - self.base])
 
@@ -121,8 +124,8 @@ class History:
             revision: The revision at which to read the key.
 
         Returns:
-            `(record, -1)` if the key existed at the revision. Otherwise `(None, sequence)`, with
-            the sequence number of the deletion, or -1 if the history does not have the deletion.
+            The key's record at that revision and -1, if the key existed then. Otherwise None and
+            the sequence number of the deletion, which is -1 if the history lacks the deletion.
 
         Complexity: O(changes of the key since `revision`).
         """
@@ -154,7 +157,7 @@ class History:
         self.schedule_trim()
 
     def raise_floor(self, revision: int) -> int:
-        """Compact the changes up to and including `revision`; return the number of changes."""
+        """Compact the changes up to and including `revision`; return how many were compacted."""
         before = self.floor_sequence
         self.floor = revision
         self.floor_sequence = self.first_after(revision)
