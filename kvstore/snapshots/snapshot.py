@@ -123,12 +123,13 @@ class Sink(Protocol[Restored_co]):
 class SnapshotWriter:
     """An iterator that yields a snapshot as a series of byte strings, called pieces.
 
-    The writer may be closed before the snapshot is complete.
-
     Pieces are about `PIECE_SIZE` bytes. A piece may exceed that size, because rows are never split
-    between pieces. A long scan of the keys that finds few rows produces small or empty pieces, so
-    that no `next` call blocks for long. Close the writer, or use it in a `with` statement, because
-    the history that the view reads is not freed until the writer is closed or exhausted.
+    between pieces. If the writer scans many keys and finds little to write, it yields small or
+    empty pieces, so that no `next` call blocks for long.
+
+    Close the writer, or use it in a `with` statement, because the history that the view reads is
+    not freed until the writer is closed or exhausted. You can close the writer early to abandon the
+    snapshot.
 
     Args:
         view: The view to write. The writer closes the view, so each writer needs a new view.
@@ -140,8 +141,8 @@ class SnapshotWriter:
         TypeError: `view` is not a view, or `since` is neither an integer nor None.
         ValueError: The view is already closed. Iteration also raises this error if the view or the
             writer is closed before the last piece.
-        Exception: An exception from `view.batches(since)` propagates, after the view has been
-            closed.
+        Exception: `view.batches(since)` raised an exception, such as `CompactedRevision` if `since`
+            is too old. The writer closes the view and re-raises the exception.
     """
 
     def __init__(self, view: Source, *, since: int | None = None, compress: bool = False) -> None:
@@ -278,8 +279,9 @@ class SnapshotReader(Generic[Restored]):
             `MINOR`, because the snapshot's rows may then have unknown fields.
 
     Raises:
-        DecodeError: The bytes are corrupt or are not a snapshot. After the first such error, every
-            call to `feed` or `finish` raises it again.
+        DecodeError: The bytes are corrupt or are not a snapshot, or the snapshot cannot be
+            imported. For example, an incremental snapshot does not continue from the store's state.
+            After the first such error, every call to `feed` or `finish` raises it again.
     """
 
     def __init__(
