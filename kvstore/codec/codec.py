@@ -7,16 +7,16 @@ accessor ID precede the fields. Equal commands encode to the same bytes. Both en
 check types. Decoding also validates policies, roles, tokens and configurations. The values of other
 fields are checked later, when the store applies the command.
 
-Invalid bytes raise `DecodeError` and no other exception, and decoding uses memory in proportion to
-the input size. A committed log entry must be applied even if this release cannot decode the entry.
-`read_command` therefore returns `Unknown` instead of raising, and the store refuses that command.
-An error message may name a type, a version or a kind number, but never quotes a decoded field.
-The reason is that formatting an arbitrary decoded value could fail, or could produce different text
-on different versions of Python.
+For invalid bytes, `decode_command` and `decode_result` raise `DecodeError` and no other exception.
+Decoding uses memory in proportion to the input size. A committed log entry must be applied even if
+this release cannot decode the entry. `read_command` therefore returns `Unknown` instead of raising,
+and the store refuses that command. An error message may name a type, a version or a kind number,
+but never quotes a decoded field. The reason is that formatting an arbitrary decoded value could
+fail, or could produce different text on different versions of Python.
 
-Kind numbers and field orders are never reused or changed. A new field is appended with a default,
-and a new command gets a new number. The decoder rejects a message that has an unknown kind number
-or additional fields.
+Kind numbers are never reused, and fields never change position. A new field is appended with a
+default, and a new command gets a new number. The decoder rejects a message that has an unknown kind
+number or additional fields.
 """
 
 from __future__ import annotations
@@ -92,14 +92,14 @@ def decode_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal
     """
     message = _message(data, size_max)
     if len(message) < 4:
-        raise DecodeError("truncated", f"a message of {len(message)} fields")
+        raise DecodeError("truncated", f"the command has only {len(message)} fields")
     kind, now, actor = message[1:4]
     # Reject a time for which `Store.apply` would raise. Such an entry would crash every replica,
     # and crash it again after each restart.
     if (now is not None and (type(now) is not int or not 0 <= now <= TIME_MAX)) or (
         actor is not None and type(actor) is not str
     ):
-        raise DecodeError("bad-field", "the time or the actor is of another type or out of range")
+        raise DecodeError("bad-field", "the timestamp or the actor ID is invalid")
     form = COMMAND_FORMS.get(kind) if type(kind) is int else None
     if form is None:
         raise DecodeError("unsupported", f"no command has the number {number_or_type(kind)}")
@@ -156,7 +156,7 @@ def decode_result(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Result:
     """
     message = _message(data, size_max)
     if len(message) < 2:
-        raise DecodeError("truncated", "a message without a kind")
+        raise DecodeError("truncated", "the message has no kind number")
     kind = message[1]
     form: Form[Result] | None = RESULT_FORMS.get(kind) if type(kind) is int else None
     if form is None:
@@ -169,7 +169,7 @@ def _message(data: bytes, size_max: int) -> tuple[Any, ...]:
         raise DecodeError("too-large", f"{len(data)} bytes exceed the limit of {size_max}")
     message = unpack(data)
     if type(message) is not tuple or not message:
-        raise DecodeError("malformed", "a message is an array")
+        raise DecodeError("malformed", "the message is not a non-empty array")
     version = message[0]
     if type(version) is not int or version != VERSION:
         found = number_or_type(version)

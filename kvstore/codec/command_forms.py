@@ -45,7 +45,7 @@ def _write_keep(_: Keep, __: int) -> tuple[()]:
 
 def _read_keep(value: tuple[object, ...], _: int) -> Keep:
     if value:
-        raise DecodeError("bad-field", "an array where a plain value belongs")
+        raise DecodeError("bad-field", "expected a scalar or KEEP, not a non-empty array")
     return KEEP
 
 

@@ -44,7 +44,7 @@ def unpack(data: bytes) -> Any:
     except (ValueError, TypeError, msgpack.UnpackException):
         # Do not use msgpack's error text: replicas must refuse an entry identically, whatever their
         # versions of msgpack.
-        raise DecodeError("malformed", "no msgpack of this format") from None
+        raise DecodeError("malformed", "invalid or unsupported msgpack data") from None
 
 
 def unpack_list(data: bytes) -> list[Any]:
@@ -69,7 +69,7 @@ def unpack_list(data: bytes) -> list[Any]:
         unpacker.feed(b"\xc0")
         elements = list(unpacker)
     except (ValueError, TypeError, msgpack.UnpackException):
-        raise DecodeError("malformed", "no msgpack of this format") from None
+        raise DecodeError("malformed", "invalid or unsupported msgpack data") from None
     if not elements or elements.pop() is not None:
         raise DecodeError("malformed", "the last element of a list is cut off")
     return elements
@@ -78,8 +78,8 @@ def unpack_list(data: bytes) -> list[Any]:
 def unpack_short_list(data: bytes) -> tuple[Any, ...]:
     """Decode a list that usually has one small element, such as the session IDs of a renewal.
 
-    The elements and the errors are the same as for `unpack_list`, whose streaming unpacker takes
-    ten times as long to create as a small element takes to decode.
+    The elements and the errors are the same as for `unpack_list`. For one small element, this
+    function avoids creating a streaming unpacker, which takes ten times as long as the decoding.
     """
     if 0 < len(data) <= _SHORT_SIZE_MAX:
         try:
@@ -95,8 +95,9 @@ def unpack_head(data: bytes, count: int) -> list[Any]:
     Decoding stops before a nested array, a map or an invalid element. The result is empty if `data`
     does not begin with an array.
 
-    The remaining bytes are not read. Decoding those bytes could succeed on one replica and fail on
-    another, because limits such as the nesting depth differ between builds of msgpack.
+    The bytes after the returned elements are ignored. Decoding those bytes could succeed on one
+    replica and fail on another, because limits such as the nesting depth differ between builds of
+    msgpack.
     """
     if data[:1] == b"\xdc":
         length, values = int.from_bytes(data[1:3], "big"), data[3:]

@@ -51,6 +51,6 @@ def write_record(record: Record, _: int = 0) -> tuple[object, ...]:
 def read_record(fields: tuple[Any, ...], _: int = 0) -> Record:
     """Build a key's `Record` from decoded fields, with the directory ID set to `NO_DIRECTORY`."""
     if not is_record(fields):
-        raise DecodeError("bad-field", "an array is not a record")
+        raise DecodeError("bad-field", "the value is not a valid key record")
     record: Record = fields + (NO_DIRECTORY,)  # noqa: RUF005 (faster than unpacking)
     return record

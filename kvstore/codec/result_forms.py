@@ -1,7 +1,7 @@
 """The encoding of results and refusals: their kind numbers and the order of their fields.
 
-This module defines format version 1 of the results. As for commands, kind numbers are never reused,
-fields never change position, and a new field is appended with a default.
+This module defines format version 1 of the results. The rules for commands also apply here: kind
+numbers are never reused, fields never change position, and a new field is appended with a default.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def _write_errors(errors: tuple[TxnError, ...], depth: int) -> bytes:
 def _read_errors(data: bytes, depth: int) -> tuple[TxnError, ...]:
     parts = unpack_list(data)
     if tuple(map(type, parts)) != (bytes, bytes):
-        raise DecodeError("bad-field", "errors are a list of paths and a list of refusals")
+        raise DecodeError("bad-field", "expected a list of paths and a list of refusals")
     paths = unpack_list(parts[0])
     found = read_nested(parts[1], depth, _REFUSAL_FORMS, "refusal")
     if len(paths) != len(found):
@@ -72,10 +72,10 @@ def _read_errors(data: bytes, depth: int) -> tuple[TxnError, ...]:
 
 def _read_path(data: object) -> tuple[str | int, ...]:
     if type(data) is not bytes:
-        raise DecodeError("bad-field", "a path is a list")
+        raise DecodeError("bad-field", "the path of an error is not a list")
     path = tuple(unpack_list(data))
     if any(type(step) not in {str, int} for step in path):
-        raise DecodeError("bad-field", "a path holds something else than names and positions")
+        raise DecodeError("bad-field", "a path must contain only names and positions")
     return path
 
 

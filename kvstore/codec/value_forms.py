@@ -1,8 +1,8 @@
 """The encoding of the values inside commands, results and snapshots.
 
-This module defines the field order of rules, policies, roles, tokens, configurations, sessions,
-records and entries. New fields are always appended and have a default. A field never changes its
-position or its meaning.
+This module defines the field order of rules, policies, roles, tokens, configurations, sessions and
+entries. New fields are always appended and have a default. A field never changes its position or
+its meaning.
 """
 
 from __future__ import annotations
@@ -124,7 +124,7 @@ def pair_list(name: str, types: tuple[type, type], default: object = ()) -> Fiel
     def read(data: bytes, _: int) -> tuple[Any, ...]:
         pairs = unpack_short_list(data)
         if not fit(pairs):
-            raise DecodeError("bad-field", f"{name} holds something else than pairs")
+            raise DecodeError("bad-field", f"{name} must contain only valid pairs")
         return pairs
 
     return list_field(name, write, read, default)

@@ -114,8 +114,9 @@ class Form(Generic[Value]):
         """Return the decoded `fields` without any trailing fields that a newer release has added.
 
         The result ends after the last field that this version defines, or before the first value
-        whose type is invalid for its position. The second case occurs because trailing default
-        values are omitted, so an appended field can take the position of a known field.
+        whose type is invalid for its position. The second rule covers a writer that omits trailing
+        default values and then appends a new field. The new field then occupies the position of a
+        known field.
         """
         pairs = enumerate(zip(self._fields, fields, strict=False))
         foreign = (at for at, (field, value) in pairs if type(value) not in field.wire_types)

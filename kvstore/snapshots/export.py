@@ -6,12 +6,14 @@ snapshot.py turns the rows into bytes.
 A `View` is the store's state as of one applied log index. Creating a view takes microseconds at any
 store size, and its contents stay fixed while writes continue. The view reads each key as of the
 view's revision, using the store's change history. The store does not free the changes that an open
-view needs. The "marks" section is copied when the view is opened. The remaining sections, other
-than "entries" and "changes", are copy-on-write: before the store modifies a row, the store saves
-the old row for each open view.
+view needs. Of the sections listed below, "marks" is copied when the view is opened. The sections
+other than "marks", "entries" and "changes" are copy-on-write: before the store modifies a row, the
+store saves the old row for each open view.
 
 `View.batches()` yields the state in the following sections. The rows of each section have a
-canonical order, so two replicas at the same index export the same rows.
+canonical order, so two replicas at the same index export the same rows. A `sequence` is the
+position of a change among all changes ever made to the store; an entry contains the `sequence` of
+its last change. The "sequences" section is unrelated, and holds the counters for sequential keys.
 
     section       row
     "entries"     (key, value, flags, create_revision, mod_revision, version, rest, sequence),
@@ -110,8 +112,8 @@ class View:
     """A read-only, point-in-time view of a store's state, unaffected by later writes.
 
     Opening a view takes microseconds at any store size. Close the view when you no longer need it,
-    because the store cannot free the change history that an open view reads. Reading a closed view
-    raises `ValueError`.
+    because the store cannot free the change history that an open view reads. Reading rows from a
+    closed view raises `ValueError`.
 
     Complexity: O(BATCH log n) for each batch, plus O(n log n) to sort the rows of each section
     other than "entries", "directories" and "changes".
