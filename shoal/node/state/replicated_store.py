@@ -70,10 +70,11 @@ class ReplicatedStore:
         rng: The source of randomness for election timeouts.
         now: The current time.
         stored: The persisted log. The state is initialised from the log's snapshot.
-        compact_every: Minimum number of entries between two snapshots. If the state is large,
+        compact_every: The usual number of entries between two snapshots. If the state is large,
             snapshots are taken less often, so that writing snapshots costs no more than writing the
-            log entries.
-        replica: The initial state; a subclass may support additional commands.
+            log entries. The replica can request an earlier snapshot with `Replica.has_grown`.
+        replica: The initial state. Pass an instance of a `Replica` subclass to support additional
+            commands.
 
     Attributes:
         machine: The replicated state machine. The `context` value that this class attaches to a
@@ -201,10 +202,10 @@ class ReplicatedStore:
         """Make all servers persist a commit index that covers the last membership change.
 
         Servers persist the commit index only together with the next entry, so this method proposes
-        an additional entry. Without that entry, if all servers lost power, they would not know that
-        the change was committed, and an election would still need a majority of the old
-        configuration. That majority may be unattainable, because the disks of the old voters may no
-        longer exist.
+        an additional entry. Without that entry, servers that restart after a cluster-wide power
+        failure would not know that the change was committed. An election would then still need a
+        majority of the old configuration. That majority may be unattainable, because the disks of
+        the old voters may no longer exist.
 
         Returns:
             Whether the additional entry was accepted.

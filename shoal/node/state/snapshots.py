@@ -30,7 +30,8 @@ class Snapshots:
 
     Args:
         replica: The server's state.
-        compact_every: Minimum number of entries between two snapshots.
+        compact_every: Minimum number of entries between two snapshots, unless the replica requests
+            an earlier snapshot; see `is_due`.
 
     Attributes:
         is_writing: Whether a snapshot is in progress.
