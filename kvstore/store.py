@@ -133,9 +133,10 @@ class Store:
                 command that sets a TTL.
             actor: The accessor ID of the token whose permissions apply; None for the anonymous
                 token. Ignored while access control is disabled.
-            answer_max: Maximum size of the result in bytes, for programs that send results to
-                clients. A larger successful result is replaced by `AnswerTooLarge`, and a larger
-                refusal is shortened. None means no limit.
+            answer_max: A limit on the estimated size of the result in bytes, or None for no limit.
+                The encoded result can be larger than the estimate. A successful result over the
+                limit is replaced by `AnswerTooLarge`, but the command still takes effect. A refusal
+                over the limit is shortened.
 
         Returns:
             An `Applied` object with the command's result and the changes that it made to keys.
@@ -240,7 +241,7 @@ class Store:
             command: `Get`, `Range`, `Count`, `Keys`, or a `Txn` that contains only these commands
                 and `Check`.
             actor: The accessor ID of the token whose permissions apply; None for anonymous access.
-            answer_max: Maximum size of the result in bytes, or None for no limit.
+            answer_max: A limit on the estimated size of the result in bytes, as for `apply`.
 
         Returns:
             The result that `apply` would return; `Malformed` for a command that may write.
@@ -371,7 +372,10 @@ class Store:
         after: str | None = None,
         revision: int | None = None,
     ) -> KeysOk:
-        """List the keys under a prefix, truncating each after the next separator, as `Keys` does.
+        """List the keys and subdirectories directly under a prefix, as the `Keys` command does.
+
+        Each key is cut after the first `separator` that follows the prefix, and duplicates are
+        removed.
 
         This method raises the same exceptions as `range`.
 
@@ -419,7 +423,7 @@ class Store:
         return self._state.index_to_wait(self._state.tree.index_of(key))
 
     def index_below(self, prefix: str) -> int:
-        """Return the revision at which any key under a prefix was last written or deleted.
+        """Return the revision of the most recent write or deletion of a key under a prefix.
 
         The result never decreases, and is exact if the last change under the prefix is newer than
         `floor`. Otherwise the result may be an estimate that is at most `floor`. Compaction and
@@ -574,8 +578,8 @@ class Store:
 
         Args:
             header: The snapshot's header, `View.header`.
-            since: Must be None. To import an incremental export, call `continuation` on an older
-                store.
+            since: Must be None. To import an incremental export, call `continuation` on a store
+                whose `applied_index` is the log index from which the export continues.
 
         Raises:
             ImportRefused: The header is not a view's header, or `since` is not None.

@@ -168,7 +168,7 @@ class State:
         return self.tree.past_between(low, high, revision)
 
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
-        """Return (key, deletion revision) for each key in a range deleted after `since`.
+        """Return (key, deletion revision) for the keys in a range that were deleted after `since`.
 
         Keys that were created again after their deletion are omitted. The pairs are in key order.
         """
@@ -188,7 +188,7 @@ class State:
     # --- permissions
 
     def denied(self, operation: str, label: str) -> Refusal | None:
-        """Return `Denied` unless the current command's token permits an operation; otherwise None.
+        """Return None if the current command's token permits an operation, and `Denied` otherwise.
 
         Args:
             operation: The name of an operation in `kvstore.acl.access.OPERATIONS`. The operation

@@ -307,7 +307,7 @@ class Tree:
         return [record for record in found if record is not None]
 
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
-        """Return (key, deletion revision) for each key in a range deleted after `since`.
+        """Return (key, deletion revision) for the keys in a range that were deleted after `since`.
 
         Keys that were created again after their deletion are omitted. The pairs are in key order.
 
