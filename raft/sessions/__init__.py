@@ -13,9 +13,10 @@ The table's size is bounded. When `sessions_max` or `retained_bytes_max` is exce
 recently used sessions expire. The least recently used session is the session whose latest request
 is earliest in the log. All replicas must have the same limits.
 
-Source: Raft dissertation 6.3, including least-recently-used expiry and the error for expired
-sessions; dragonboat's client sessions. Deviation from both sources: several commands of one session
-may be in flight, and may be committed in any order.
+Several commands of one session may be in flight, and may be committed in any order.
+
+Source: Raft dissertation 6.3, including concurrent requests, least-recently-used expiry and the
+error for expired sessions; dragonboat's client sessions.
 
 >>> from raft.sessions import Sessions
 >>> sessions = Sessions()

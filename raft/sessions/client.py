@@ -105,5 +105,5 @@ class Session:
 
     @property
     def _acknowledged(self) -> int:
-        """The serial number of the oldest command in flight, or of the next command if none is."""
+        """The lowest serial number for which the client has not received a response."""
         return next(iter(self._outstanding), self._next)

@@ -1,13 +1,14 @@
 """A replica that contains the key-value store and also the replicated objects.
 
-The key-value store and the Raft session table treat a replicated object's log entry as an unknown
-command, exactly as Shoal 0.1 does. The entry is also queued for the object's thread, which executes
-the entry.
+A replicated object's log entry is queued for the object's thread, which executes the entry. The
+entry also passes through the Raft session table to the key-value store, which rejects the entry as
+an unknown command. Shoal 0.1, which has no objects, does the same, so the store and the session
+table are identical in both releases.
 
 A snapshot without objects uses format version 0. A snapshot with objects uses the following format,
 which Shoal 0.1 rejects:
 
-    version (1 byte, 1), number of objects (8 bytes)
+    version (1 byte with the value 1), number of objects (8 bytes)
     for each object: its name, its header and its state, each after its size (8 bytes)
     a snapshot of version 0
 """
@@ -127,8 +128,8 @@ class ObjectReplica(Replica):
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002
         """Return whether `server` may become a voter.
 
-        The server must be able to run every replicated object that has received a command. An
-        object is ignored if no server can run that object.
+        The server must be able to run every replicated object that has received a command. This
+        requirement does not apply to an object that no server can run.
         """
         store = self.store
         names = keys_under(store, IN_USE)

@@ -124,8 +124,8 @@ class Replica(SessionState):
 
         Args:
             server: The server's ID.
-            replaces: Whether the server's member has lost its previous disk, and is still a voter
-                under the server ID that it had with that disk.
+            replaces: Whether the server replaces a voter that has the same name but another server
+                ID, as happens after a server has lost its data directory.
         """
         return True
 
@@ -191,7 +191,7 @@ class Replica(SessionState):
         """Set the applied index to `index`, which must exceed all revisions of the lost cluster.
 
         This method is called once, on the only server of a recovered cluster, before that server
-        takes a snapshot. The store's change history and the clients' sessions are discarded,
+        takes a snapshot. The store's change history and the Raft client sessions are discarded,
         because the history and the sessions may lack writes that the lost cluster had committed.
         """
         self.store.skip_to(index)
