@@ -1,4 +1,4 @@
-"""SWIM membership with Lifeguard: a sans-I/O state machine in memberlist's wire format.
+"""Sans-I/O SWIM membership with Lifeguard, in the wire format of HashiCorp's memberlist.
 
 The state machine, `Memberlist`, follows this contract:
 
@@ -7,15 +7,15 @@ The state machine, `Memberlist`, follows this contract:
    `poll` removes and returns one output.
 2. After every input, or a batch of inputs, call `poll` until it returns None. Polling late delays
    outputs but never loses them.
-3. At the time that `next_timeout` returns, call `handle_timeout`. An early call does nothing, and a
-   late call fires each due timer only once.
+3. `next_timeout` returns the next deadline. Call `handle_timeout` at that deadline. An early call
+   does nothing, and a late call fires each due timer only once.
 4. `now` is in seconds on any monotonic clock; if `now` decreases, the highest earlier value is used
    instead.
-5. The same arguments, seed and inputs give the same outputs, byte for byte. With encryption, this
-   rule requires a deterministic `entropy` function, which supplies the nonces.
+5. The same arguments, random seed and inputs give the same outputs, byte for byte. With encryption,
+   this rule requires a deterministic `entropy` function, which supplies the nonces.
 6. The driver (the calling code that does the I/O) executes the *effects*, which may fail:
-   `SendDatagram`, `OpenStream`, `SendStream` and `CloseStream`, or only `SendMessage` for a member
-   without an address. Every other output is an *event* for the application.
+   `SendDatagram`, `OpenStream`, `SendStream` and `CloseStream`. A member without an address uses
+   only the effect `SendMessage`. Every other output is an *event* for the application.
 7. Input from a peer never raises an exception. Invalid input is dropped and reported in an event.
 8. An invalid call raises an exception before any state has changed.
 9. `Config` limits the queues of broadcasts, pings and streams. The queue of outputs has no limit.

@@ -1,10 +1,11 @@
 """The queues of messages that await gossip: SWIM's infection-style dissemination buffer.
 
 This module decides the order in which broadcasts are sent, replaces a broadcast with a newer one
-that has the same key, and drops a broadcast at the retransmit limit. The module is independent of
-packets, members and time. `take` costs O(messages returned), regardless of the queue's length. To
-achieve that cost, broadcasts with the same transmit count are grouped into a tier. Within a tier,
-`BroadcastQueue` also groups broadcasts of the same size into a bucket.
+that has the same key, and drops a broadcast at the retransmit limit. The module does not encode
+packets, choose receivers or use timers. A queue's `take` method selects the messages for one packet
+in O(messages returned), regardless of the queue's length. To achieve that cost, broadcasts with the
+same transmit count are grouped into a tier. Within a tier, `BroadcastQueue` also groups broadcasts
+of the same size into a bucket.
 
 Source: SWIM section 4.1 (prefer the least-sent); memberlist `queue.go`.
 """
@@ -85,8 +86,8 @@ class BroadcastQueue:
     Among broadcasts of equal size, the newest broadcast is sent first.
 
     Deviation: here, the "newest" broadcast is the last to have reached its current transmit count,
-    so a stack maintains the order without sorting. Go's memberlist compares sequence numbers, and
-    can lose a message when its sequence numbers restart.
+    so a stack maintains the order without sorting. Go's memberlist instead compares the IDs that
+    broadcasts receive when they are queued.
 
     >>> queue = BroadcastQueue()
     >>> _ = queue.add(b"old", key="a"), queue.add(b"news", key="a"), queue.add(b"b")
@@ -187,7 +188,7 @@ class BroadcastQueue:
         messages: list[bytes],
         taken: list[tuple[int, list[Broadcast]]],
     ) -> int:
-        """Move broadcasts from `tier` to `taken` while they fit; return the unused bytes."""
+        """Move broadcasts from `tier` to `taken` while they fit; return the remaining room."""
         sizes = tier.sizes
         index = bisect_right(sizes, room - 2) - 1
         while index >= 0 and len(messages) < parts:
@@ -267,9 +268,10 @@ class BroadcastQueue:
 class OrderedQueue:
     """Orders the application's broadcasts by fewest transmissions, then oldest first.
 
-    Deviation: memberlist sends the newest first. That order suits membership updates. With that
-    order, however, the first application messages of a burst arrive last, and receivers such as
-    Serf may reject those messages as too old.
+    Deviation: among broadcasts of equal transmit count and size, Go's memberlist sends the newest
+    first. That order suits membership updates. With that order, however, the first application
+    messages of a burst arrive last, and receivers such as Serf may reject those messages as too
+    old.
 
     >>> queue = OrderedQueue()
     >>> _ = queue.add(b"a", number=1), queue.add(b"bb", number=2), queue.add(b"c", number=3)

@@ -79,8 +79,8 @@ class Config:
             is set, the timeout must be at most half of `probe_interval`, so that indirect acks can
             arrive within the period.
         slow_helpers: Whether `probe_timeout` may exceed half of `probe_interval`. With such a long
-            timeout, little of the period remains for indirect pings, so a lost direct ack leads to
-            a suspicion unless a helper responds quickly.
+            timeout, little of the period remains for indirect pings, so a lost direct ack is more
+            likely to lead to a suspicion.
         indirect_checks: Number of members that are asked to ping the target indirectly when a
             direct ping times out (k in SWIM).
         stream_pings: Whether a ping is also sent over TCP when the indirect pings are sent.
@@ -106,8 +106,8 @@ class Config:
             gossip rounds, but broadcasts are still piggybacked on pings and acks.
         gossip_nodes: Number of members that receive each gossip round; 0 disables gossip rounds.
         gossip_to_the_dead_time: How long a member that is dead or has left stays in the member
-            table. During this time, gossip rounds may send a dead member the dead message about
-            itself, so that the member can refute the message.
+            table. During this time, gossip rounds may notify a member that it was declared dead, so
+            that the member can refute the claim.
         retransmit_mult: In a cluster of n members, each broadcast is sent `retransmit_mult` x
             ceil(log10(n + 1)) times (lambda in SWIM). A broadcast can exceed this limit in its last
             gossip round, because all receivers of a round get the same packet.
@@ -125,7 +125,8 @@ class Config:
         remembered_time: How long a dead member is remembered after its removal from the table.
         stream_timeout: Maximum time from opening a stream to closing it. A stream ping instead
             times out at the deadline of its probe.
-        datagram_size: Maximum size of an outgoing packet, including all headers.
+        datagram_size: Maximum size of an outgoing packet, including the label and the encryption
+            overhead, but not the UDP and IP headers.
         message_size: Maximum size of the data in a `SendMessage` effect, which is used only by a
             member that is addressed by name (`address=None`). The size must be at least
             `datagram_size` plus the size of the member's name plus 3. A request or response that
@@ -146,7 +147,7 @@ class Config:
             compressed.
         allowed_networks: CIDR networks that members' addresses must lie in; None allows all.
         meta_size_max: Maximum size of this member's metadata, at most 512. The limit for other
-            members' metadata is always 512, as in memberlist.
+            members' metadata is always 512 (memberlist's `MetaMaxSize`).
         members_max: Maximum number of members in the table, including dead members.
         user_broadcasts_max: Maximum number of queued user broadcasts.
         user_broadcast_share: Fraction of the packets, 0 to 1, in which user broadcasts have
