@@ -55,8 +55,8 @@ def nack_delay(probe_interval: float, probe_timeout: float) -> float:
 
     The nack must arrive before the prober's period ends, and the prober has already waited for
     `probe_timeout`. The Lifeguard paper uses 80 % of the timeout (footnote 5), which is too late in
-    the WAN preset. memberlist waits for the whole timeout, which is too late in both the LAN and
-    WAN presets.
+    the WAN preset. Go's memberlist waits for the whole timeout, which is too late in both the LAN
+    and WAN presets.
 
     >>> nack_delay(1.0, 0.5), round(nack_delay(5.0, 3.0), 3)
     (0.4, 1.6)

@@ -1,8 +1,9 @@
 """The exceptions of the `memberlist` package.
 
-If an input method raises an exception, the state machine is unchanged. Only the decoding and
-decryption functions in `memberlist.wire` raise `DecodeError` to the application. The state machine
-converts that error to a `PacketRejected` or `StreamRejected` event.
+If an input method raises an exception, the state machine is unchanged. The application sees
+`DecodeError` only if it calls a decoding or decryption function directly, such as those in
+`memberlist.wire`. The state machine instead reports invalid data from a peer with an event, such as
+`PacketRejected` or `StreamRejected`.
 """
 
 from __future__ import annotations

@@ -216,9 +216,10 @@ class Exchanges:
     def start(self) -> None:
         """Begin the periodic push/pulls, at a random offset in the first period.
 
-        Deviation: memberlist does not lengthen the first period according to the cluster size. If
-        all members of a large cluster started from a snapshot (`known`), they would then all
-        perform their first push/pull within one base interval.
+        Deviation: Go's memberlist limits the random offset to `push_pull_interval`, although the
+        period grows with the cluster size. Here the offset can be anywhere in the period. The
+        push/pulls are therefore spread evenly, even if all members of a large cluster restart
+        together from a saved member list.
         """
         interval = push_pull_scale(self._core.config.push_pull_interval, len(self._table))
         if interval:
