@@ -15,7 +15,7 @@ The state machine, `Memberlist`, follows this contract:
    this rule requires a deterministic `entropy` function, which supplies the nonces.
 6. The driver (the calling code that does the I/O) executes the *effects*, which may fail:
    `SendDatagram`, `OpenStream`, `SendStream` and `CloseStream`. A member without an address uses
-   only the effect `SendMessage`. Every other output is an *event* for the application.
+   only the effect `SendMessage`. An output that is not an effect is an *event* for the application.
 7. Input from a peer never raises an exception. Invalid input is dropped and reported in an event.
 8. An invalid call raises an exception before any state has changed.
 9. `Config` limits the queues of broadcasts, pings and streams. The queue of outputs has no limit.

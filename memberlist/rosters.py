@@ -101,7 +101,7 @@ class Roster(tuple[Node, ...]):  # noqa: SLOT001 - a tuple can have none beside 
     """An initial list of alive members, validated once and shared by many member tables.
 
     A table keeps only the records that differ from its roster, so that ten thousand members in one
-    process share the memory of one table. Treat a roster as immutable.
+    process share one copy of the records. Treat a roster as immutable.
 
     Attributes:
         directory: The members by name.

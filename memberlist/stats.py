@@ -35,9 +35,9 @@ class Stats:
             `broadcasts_superseded` counts broadcasts replaced by a newer one with the same key and
             priority, and `broadcasts_dropped` counts broadcasts that were cancelled or were still
             queued when this member left.
-        rejected: The number of rejections for each reason. The counts cover received packets, parts
-            of packets, streams and claims about members, as well as membership updates and
-            application state that were too large to send.
+        rejected: The number of rejections for each reason. The counts cover rejected packets (whole
+            or in part), streams and claims about members. The counts also cover membership updates
+            and application state that were too large to send.
     """
 
     packets_received: int = 0

@@ -1,10 +1,10 @@
 """A cluster simulator with virtual time, seeded fault injection and invariant checks.
 
-`Cluster` runs members (`n1`, `n2`, ...) on a simulated network. `Cluster` can run any state machine
-that follows the contract in the `memberlist` package's docstring. To run a state machine that wraps
-a `Memberlist`, pass a factory as `make=`, and a function that returns the wrapped `Memberlist` as
-`view=`. The same seed produces the same run, and a state machine cannot distinguish the simulator
-from a real driver.
+`Cluster` runs members (`n1`, `n2`, ...) on a simulated network. Each member is a `Memberlist`, or a
+state machine that wraps a `Memberlist` and follows the contract in the `memberlist` package's
+docstring. To run such a wrapper, pass a factory as `make=`, and a function that returns the wrapped
+`Memberlist` as `view=`. The same seed produces the same run. The simulator calls the same input
+methods as a real driver.
 
     start(5) / add("n6") / join("n6", "n1")     start and join members
     call(name, "leave") ...                     call any input method by name

@@ -1,9 +1,9 @@
 """Members on a simulated network: addresses, streams, crashes, restarts and measurements.
 
-The simulator can run any state machine that follows the contract in the `memberlist` package's
-docstring, including one that wraps a `Memberlist`. The simulator executes the outputs
-`SendDatagram`, `OpenStream`, `SendStream`, `CloseStream` and `SendMessage`, and treats all other
-outputs as events. Link faults are in network.py, and the invariants are in invariants.py.
+The simulator can run a `Memberlist`, or a state machine that wraps a `Memberlist` and follows the
+contract in the `memberlist` package's docstring. The simulator executes the outputs `SendDatagram`,
+`OpenStream`, `SendStream`, `CloseStream` and `SendMessage`, and treats all other outputs as events.
+Link faults are in network.py, and the invariants are in invariants.py.
 """
 
 from __future__ import annotations
@@ -144,8 +144,9 @@ class Cluster(Network):
             trace: Whether to record all events, and a checksum of all data that is sent.
             check: Whether to check invariants at every step, which is one input to one state
                 machine.
-            check_every: The number of steps between calls of a state machine's `check_invariants`;
-                0 disables the calls.
+            check_every: The number of steps, counted over the whole cluster, between calls of
+                `check_invariants`; 0 disables the calls. Each call checks only the state machine
+                that handled the latest step.
             view: Given a state machine that `make` created, returns the `Memberlist` inside it.
             on_event: Called with a member's name and each event of that member, after the event was
                 recorded. The callback may call the cluster's methods, but must not crash the member

@@ -5,9 +5,9 @@ connections, and the effects of a crash, a pause or a cut link. The module does 
 transmitted bytes. Only the simulator uses this module.
 
 A connection delivers all bytes in order, and packet loss only delays the delivery. If a cut link
-drops a segment, the connection stalls permanently, and a state machine must close the connection
-after a timeout. A paused process still accepts connections, because the kernel completes the
-handshake.
+drops a segment, that direction of the connection stalls permanently, and a state machine must close
+the connection after a timeout. A paused process still accepts connections, because the kernel
+completes the handshake.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class Connections:
     """All connections of a simulated network.
 
     Attributes:
-        opened: The total number of connections opened.
+        opened: The total number of connection attempts, including failed attempts.
         bytes: The number of bytes that were written to the connections.
     """
 
@@ -168,7 +168,7 @@ class Connections:
             self._network.give(name, "stream_received", (end.number, data))
 
     def _ended(self, name: str, end: End, _: None) -> None:
-        """Call `stream_closed`, because the peer stopped sending or connecting failed."""
+        """Call `stream_closed` after an EOF from the peer or a failed connection attempt."""
         if not self._can_notify(name, end, self._ended, None):
             return
         end.receiving = False
