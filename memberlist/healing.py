@@ -14,7 +14,7 @@ packets from a thousand members than from three.
 
 Source: the SWIM libraries foca (periodic announcements to dead members) and ScaleCube (periodic
 state exchanges with seeds). HashiCorp's memberlist has no such mechanism, so the two sides of a
-long partition stay separate forever (memberlist #222).
+long partition stay separate until the application joins them again (memberlist #222).
 """
 
 from __future__ import annotations
@@ -194,7 +194,7 @@ class Healer:
         self._ask(name, address, partial(self._contact, [address]))
 
     def _lost(self) -> list[tuple[str, Address]]:
-        """Return the name and address of each remembered member and each dead table member.
+        """Return (name, address) for the remembered members and for the table's dead members.
 
         Remembered members that have rejoined, or whose `remembered_time` has expired, are removed.
         """

@@ -92,7 +92,7 @@ class Memberlist:
 
     Args:
         name: The member's name, which must be unique in the cluster and 1 to 512 bytes of UTF-8.
-            Serf allows at most 128 bytes.
+            The `serfevents` package allows at most 128 bytes.
         address: The IP and port at which peers reach this member by UDP and TCP. Pass None for a
             transport that delivers messages to named peers. With None, the only effect is
             `SendMessage`, the only network input is `receive_message`, and each address is
@@ -111,8 +111,8 @@ class Memberlist:
             empty, nothing is encrypted.
         entropy: Returns random bytes for nonces. The default is the operating system's generator.
         user_state: Returns the application state for a push/pull; its argument is True for a join.
-        accept: Called with the record of each new or changed member. Return False to reject the
-            record.
+        accept: Called with each alive record that would add or update another member. Return False
+            to reject the record.
         accept_merge: Called with the peer's member records during a join, whichever side is
             joining. Return False to reject the join.
         stream_ping: Returns whether a member may be pinged over TCP; used only if
@@ -327,7 +327,7 @@ class Memberlist:
     # --- outputs and time --------------------------------------------------------------------
 
     def poll(self) -> Output | None:
-        """Return the oldest pending output, or None. The call has no other side effects."""
+        """Remove and return the oldest pending output, or return None. Nothing else changes."""
         outputs = self._core.outputs
         return outputs.popleft() if outputs else None
 
@@ -336,7 +336,7 @@ class Memberlist:
         return self._core.timers.next()
 
     def handle_timeout(self, now: float) -> None:
-        """Fire each timer that is due at `now` once; an early call does nothing."""
+        """Fire the timers that are due at `now`, each only once; an early call does nothing."""
         core = self._core
         core.advance(now)
         if self._over:
@@ -551,8 +551,8 @@ class Memberlist:
         This member automatically retries up to `config.remembered_max` dead members for
         `config.remembered_time` seconds. Use this method to contact a member that is not being
         retried, or to make an attempt immediately. If a member with a different name now has
-        `address`, that member receives one ping and no state is exchanged. This member therefore
-        cannot join another cluster by mistake.
+        `address`, that member receives one ping and no state is exchanged. The ping thus guards
+        against joining another cluster that has reused the address.
 
         Raises:
             ValueError: `address` is not an IP and a port.
