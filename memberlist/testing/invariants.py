@@ -3,8 +3,7 @@
 A simulation checks these invariants incrementally as it runs, so the checks of one input cost the
 same with ten members as with ten thousand. The exception is the O(n) call of a state machine's
 `check_invariants`, whose frequency the `every` argument sets. Only the simulator uses this module.
-The checks do not depend on the simulated links, faults and scheduling in cluster.py, so the checks
-also apply to a recorded run of real processes.
+The checks do not depend on how links, faults and scheduling are simulated.
 """
 
 from __future__ import annotations
@@ -71,6 +70,9 @@ class Invariants:
     | `mutation` | no polled output and no shared member record is ever modified |
     | `bounded` | outputs per input are limited; no member list has more members than ever existed |
     | `busy` | after an input, no deadline is in the past |
+
+    Incarnations are not compared across a restart of the reporting member, or after that member has
+    forgotten the peer.
     """
 
     def __init__(self, datagram_size: int, *, view: Callable[[Any], Any], every: int) -> None:
@@ -79,8 +81,8 @@ class Invariants:
         Args:
             datagram_size: Maximum number of bytes of a packet.
             view: Given a simulated state machine, returns the `Memberlist` inside it.
-            every: The number of inputs, counted over all state machines, between calls of a state
-                machine's `check_invariants`; 0 disables the calls.
+            every: Call `check_invariants` once per this many inputs to the whole cluster, on the
+                state machine that handled the latest input. 0 disables the calls.
         """
         self._datagram_size = datagram_size
         self._view = view

@@ -1,9 +1,11 @@
 """Hypothesis strategies for faults: scenarios for property tests, and a stateful test to subclass.
 
 This module generates the steps of a scenario, and checks recovery after the last step. To check
-recovery, all faults are removed and all members that have not left join the first such member; then
-the cluster must converge. This is the only module of the package that needs `hypothesis`. No other
-module of the package imports this module, so `hypothesis` is an optional dependency.
+recovery, the module removes all faults and makes the members rejoin through one seed. The cluster
+must then converge. Members that have left the cluster are excluded from this check.
+
+This is the only module of the package that needs `hypothesis`. No other module of the package
+imports this module, so `hypothesis` is an optional dependency.
 
 A property test for a state machine that wraps a `Memberlist`:
 

@@ -30,8 +30,8 @@ def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
 
     A `state` record contains the member's `incarnation` and its local `health` score (higher is
     less healthy). In the record of a packet, `type` is the type of the packet's first message, and
-    `parts` describes each message. With `by_name=True`, a chunk of a stream also has a record,
-    whose `type` is "StreamRequest" or "StreamResponse".
+    `parts` describes each message. If the cluster was created with `by_name=True`, each chunk of a
+    stream also has a record, whose `type` is "StreamRequest" or "StreamResponse".
     """
 
     def state(name: str) -> Record:
