@@ -226,9 +226,9 @@ class Membership:
 
         Deviation: HashiCorp's memberlist relies on `dead_reclaim_time` and does not ping the old
         address (memberlist #307). It also accepts a move with a lower incarnation. Here the
-        incarnation must always be higher, so that a stale record cannot move a member. If a member
-        restarts elsewhere with a lower incarnation and its old address does not respond, this
-        member sends it a suspect message, forcing a higher incarnation.
+        incarnation must always be higher, so that a stale record cannot move a member. A peer may
+        restart at a new address with a lower incarnation. If the old address does not respond, a
+        suspect message is sent to the new address, so that the peer raises its incarnation.
         """
         if node.incarnation > known.incarnation and self._may_move(known):
             self._welcome(node, known)
@@ -448,9 +448,9 @@ class Membership:
     def _could_refute(self, known: Node, verdict: Dead) -> bool:
         """Return whether a member that others declared dead had time to refute the suspicion.
 
-        The result is True only if a local suspicion of the dead message's incarnation has lasted at
-        least `REFUTATION_ROUNDS` gossip rounds. Otherwise, return False and treat the dead message
-        as a suspicion with the minimum timeout.
+        The result is True only if the member has been suspected locally, at the same incarnation,
+        for at least `REFUTATION_ROUNDS` gossip rounds. Otherwise this method treats the dead
+        message as a suspicion with the minimum timeout.
 
         Deviation: memberlist accepts the dead message immediately. But if the sender can reach only
         some members, its earlier suspect messages may have been lost, so that the suspected member
@@ -493,7 +493,7 @@ class Membership:
             self._forgotten(node)
 
     def forget(self, name: str) -> bool:
-        """Permanently remove a member that is dead or has left; return whether it was removed."""
+        """Immediately remove a member that is dead or has left; return whether it was removed."""
         if name not in self._reaping:
             return False
         self._core.timers.cancel(self._reaping[name])

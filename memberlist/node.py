@@ -58,7 +58,8 @@ class Node:
             if the member's versions are unknown.
         incarnation: 0 to `INCARNATION_MAX`; only the member itself increments the incarnation.
         state: Whether the member is alive, suspect, dead or has left.
-        ip: The IP of `address` in 4 or 16 bytes, as on the wire; empty for `(name, 0)`.
+        ip: The IP of `address` in 4 or 16 bytes, as on the wire; empty if the member is addressed
+            by name.
     """
 
     __match_args__ = ("name", "address", "meta", "versions", "incarnation", "state")

@@ -349,7 +349,7 @@ class HealthChanged:
 
 @frozen
 class ProbeFailed:
-    """A probed member acknowledged no ping: not the direct, the indirect or the TCP ping."""
+    """A probed member acknowledged none of the probe's direct, indirect and TCP pings."""
 
     probe: ProbeRecord
 
@@ -369,10 +369,12 @@ class DatagramsBlocked:
 class AddressUnreachable:
     """A peer considers this member suspect or dead, and nothing reaches its advertised address.
 
-    This event follows the `AccusationRefuted` for a suspect or dead claim that arrived in a
-    push/pull, if no packet and no inbound stream has arrived since the previous refutation, or
-    since the start if there was none. If the advertised address is wrong, call
-    `Memberlist.update_address`. A firewall or a missing port mapping causes the same event.
+    This event follows an `AccusationRefuted` if two conditions hold. First, the suspect or dead
+    claim arrived in a push/pull. Second, no packet and no inbound stream has arrived since the
+    previous refutation (for the first refutation, since startup).
+
+    If the advertised address is wrong, call `Memberlist.update_address`. A firewall or a missing
+    port mapping causes the same event.
 
     Attributes:
         address: This member's advertised address.
@@ -449,7 +451,7 @@ class MessageDelivered:
 
 @frozen
 class MessageFailed:
-    """A reliable message could not be delivered.
+    """Sending a reliable message failed. The receiver may nevertheless have read the message.
 
     Attributes:
         message: The ID that `Memberlist.message` returned.
