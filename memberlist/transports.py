@@ -5,9 +5,9 @@
 reorder them.
 
 Every memberlist stream carries one request and at most one response. `Messages` therefore needs no
-connections. It splits the request into chunks, and retransmits the request up to five times, until
-the response arrives or the stream times out. The receiver processes a request once, and responds to
-retransmissions from a cache if the response fitted in the cache.
+connections. `Messages` splits the request into chunks, and retransmits the request up to five
+times, until the response arrives or the stream times out. The receiver processes a request once,
+and responds to retransmissions from a cache if the response fitted in the cache.
 """
 
 from __future__ import annotations

@@ -3,10 +3,10 @@
 A member announces six bytes: the minimum, maximum and current protocol version, followed by the
 minimum, maximum and current version of the application's protocol. Protocol version 1 is the
 oldest. Version 2 adds encryption version 1 and a port in the indirect ping. Version 3 adds pings
-over TCP, version 4 adds nacks, and version 5 adds checksums. The features that a peer supports
-depend on its maximum version, not on its current version.
+over TCP, version 4 adds nacks, and version 5 adds checksums. A peer's support for these three
+features depends on its maximum version, not on its current version.
 
-Source: memberlist `memberlist.go` (`verifyProtocol`).
+Source: memberlist `state.go` (`verifyProtocol`).
 """
 
 from __future__ import annotations

@@ -10,16 +10,17 @@ The same gossip arrives many times, so a bounded cache maps each message's bytes
 object. Members that run in one process, as in a simulator, therefore share the decoded objects,
 which must not be modified.
 
-Decoding is stricter than in Go. An IP address must be 4 or 16 bytes, and an indirect ping must
-contain the target's address. A member's name must be 1 to `NAME_SIZE_MAX` bytes, and its state must
-be alive, suspect, dead or left. A member's versions field (`Vsn`, its protocol versions) must be
-empty or have at least six bytes, and a longer field is truncated to six. A field of one to five
-bytes is rejected, because forwarding it would crash memberlist 0.2.2.
+Decoding is stricter than in Go. An IP address must be 4 or 16 bytes, unless the member is addressed
+by name. An indirect ping must contain the target's address. A member's name must be 1 to
+`NAME_SIZE_MAX` bytes, and the member's state must be alive, suspect, dead or left. A member's
+versions field (`Vsn`, its protocol versions) must be empty or have at least six bytes, and a longer
+field is truncated to six. A field of one to five bytes is rejected, because forwarding it would
+crash memberlist 0.2.2.
 
-Encoding differs from Go's in a few points. Empty payloads and metadata are always encoded as nil,
-an IPv4 address is always encoded as 4 bytes, and lengths are encoded as unsigned integers. A
-missing versions field is encoded as nil and not as six zero bytes, because peers ignore a member
-whose versions are all zero.
+Encoding differs from Go's in a few respects. Empty payloads and metadata are always encoded as nil,
+an IPv4 address is always encoded as 4 bytes, and the sizes and counts in stream headers are encoded
+as unsigned integers. A missing versions field is encoded as nil and not as six zero bytes, because
+peers ignore a member whose versions are all zero.
 
 Source: memberlist `net.go`.
 """

@@ -2,9 +2,9 @@
 
 The encoders write strings and bytes only as msgpack's old "raw" types (no str8, no bin), and
 integers in their shortest form. Callers write `NIL` for an empty payload or empty metadata. The
-decoders accept raw, str8 and bin values, any field order, unknown keys, nil in place of 0, false or
-an empty string, and an array of small integers for bytes. This module does not depend on the
-message types, which codec.py handles.
+decoders accept raw, str8 and bin values, any field order and unknown keys. The decoders read nil as
+0, false or an empty string, and accept an array of small integers as bytes. This module does not
+depend on the message types, which codec.py handles.
 
 Unlike go-msgpack, these decoders reject forms that no peer writes: an array for a struct, a map for
 bytes, an integer for a bool, and an unknown field that uses the timestamp extension type but is not

@@ -1,10 +1,10 @@
 """Check, without decoding a msgpack value, that its arrays are as long as their headers declare.
 
 msgpack allocates memory for as many elements as an array's header declares, at each level of
-nesting. A few hundred bytes of input can therefore allocate gigabytes. To prevent that, decoders
-call `check_claims` before they decode data from a peer.
+nesting. A small input can therefore cause a very large allocation. To prevent that, decoders call
+`check_claims` before they decode data from a peer.
 
-The packages do not import each other, so each package that decodes such data has a copy of this
+The packages do not import each other, so each package that uses this check has a copy of this
 module. A test checks that the copies are identical.
 """
 
