@@ -2,24 +2,23 @@
 
 `SerfEvents` implements Serf's wire format and is independent of the transport. The caller passes
 memberlist's outputs to `SerfEvents` as inputs, and turns the outputs of `SerfEvents` into
-memberlist calls. `SerfEvents` follows its own version of the contract that all Shoal state machines
-share:
+memberlist calls. For `SerfEvents`, the common contract of Shoal's state machines is as follows:
 
 1. *Inputs* change state, take `now` as their last positional argument and return None or a
    handle, such as a query's number. Read-only methods and properties have no side effects. `poll`
    removes and returns one output.
 2. After every input, or a batch of inputs, call `poll` until it returns None. Polling late delays
    outputs but never loses them.
-3. At the time that `next_timeout` returns, call `handle_timeout`. An early call does nothing, and a
-   late call fires each due timer only once.
+3. `next_timeout` returns the next deadline. Call `handle_timeout` at that deadline. An early call
+   does nothing, and a late call fires each due timer only once.
 4. `now` is in seconds on any monotonic clock; if `now` decreases, the highest earlier value is used
    instead.
 5. The same arguments, seed and inputs give the same outputs, byte for byte.
 6. The caller executes the *effects*, which may fail: `Broadcast`, `SendReply`, `UpdateMeta`,
    `ChangeKeyring`, `Reconnect`, `Rejoin`, `LeaveMembership` and `Remember`. Every other output is
    an *event* for the application.
-7. Input from a peer never raises an exception. Input that cannot be processed is dropped, reported
-   in an event and counted in the statistics.
+7. Input from a peer never raises an exception. Input that cannot be processed is dropped and
+   counted in the statistics. Malformed input is also reported in a `PayloadRejected` event.
 8. An invalid call raises an exception before any state has changed.
 9. Every queue has a named limit in `Config`, except for the queue of outputs that `poll` drains.
 10. The state machine is stopped after `shutdown`, after a lost name conflict, and between `Left`

@@ -1,10 +1,12 @@
 """Incoming queries: duplicate detection, acknowledgements, responses and response relaying.
 
 This module keeps a buffer for detecting duplicate queries. It also stores the queries that await
-the application's response. A response is sent directly to the query's originator, and also through
-other members if the query has a relay factor, the originator is a known member, and there are more
-known members than the relay factor. This member relays another member's response only if the
-destination is a known member.
+the application's response.
+
+A response is sent directly to the query's originator. If the query has a relay factor, copies are
+also relayed through other members. No copies are sent if the originator is not a known member, or
+if the relay factor is at least the number of known members. This member relays another member's
+response only if the destination is a known member.
 
 Source: serf/serf.go handleQuery, serf/event.go Query.Respond, serf/query.go relayResponse.
 """

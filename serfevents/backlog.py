@@ -6,7 +6,7 @@ already be too old when they reach a member. `Backlog` records which Lamport tim
 that the state machine can reject a new message that would move the window past an in-flight
 message.
 
-Deviation: Serf accepts such a burst and loses part of it.
+Deviation: Serf accepts such a burst, and can lose part of it.
 """
 
 from __future__ import annotations

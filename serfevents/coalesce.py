@@ -1,7 +1,9 @@
 """Coalesce member changes and user events that occur in quick succession.
 
-This module buffers member changes and user events during a time window, and reports them when the
-window closes. It reports only the newest change of each member, and the newest events of each name.
+If coalescing is enabled, this module buffers member changes, and user events that allow coalescing,
+during a time window. When the window closes, the module reports only the newest change of each
+member, and the newest events of each name.
+
 The window closes when nothing has arrived for `Config.quiescent_period`, or when
 `Config.coalesce_period` has passed since the window opened. For user events, the settings are
 `Config.user_quiescent_period` and `Config.user_coalesce_period`.

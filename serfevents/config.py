@@ -62,8 +62,8 @@ class Config:
             timeout is a multiple of this interval.
         event_buffer: The size of the user event buffer, in Lamport times. The events of this many
             recent Lamport times are stored for duplicate detection, and for replay to peers in
-            push/pull exchanges. A peer with a larger buffer may replay events that this member has
-            already evicted.
+            push/pull exchanges. If a peer with a larger buffer replays older events, this member
+            drops those events.
         event_buffer_size_max: Maximum total size of the buffered events; the oldest events are
             evicted first.
         query_buffer: The size of the query buffer, in Lamport times. The queries of this many

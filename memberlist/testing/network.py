@@ -58,7 +58,7 @@ class Network:
         machines: The running state machines by name, including paused state machines.
         latency: Minimum and maximum time in seconds that a packet takes.
         buffer: Maximum number of inputs buffered for a paused state machine. Further inputs are
-            dropped, as when a socket's buffer is full. Stream data is exempt; see `held`.
+            dropped, as when a socket's buffer is full. `held` can exempt a call from this limit.
         watched: Whether `stepped` is called after each input.
     """
 
