@@ -29,7 +29,7 @@ class DecodeError(SerfEventsError):
 
 
 class InvalidExpression(SerfEventsError):
-    """A tag filter's regular expression is invalid in RE2, or is too large or costly to match.
+    """A tag filter's regular expression is invalid, or is too large or costly to match.
 
     Attributes:
         reason: A stable identifier for counters and events, such as `invalid-escape` or

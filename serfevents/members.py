@@ -86,8 +86,8 @@ def is_valid_name(name: str) -> bool:
 def pack_ip(host: str) -> bytes:
     """Pack an IPv4 address into 4 bytes, or an IPv6 address into 16 bytes.
 
-    An IPv4-mapped IPv6 address is packed into 4 bytes, because Serf compares addresses byte by
-    byte.
+    An IPv4-mapped IPv6 address is packed into 4 bytes, so that both forms of an IPv4 address give
+    the same bytes.
 
     Raises:
         ValueError: `host` is not an IP address.

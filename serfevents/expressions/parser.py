@@ -1,14 +1,15 @@
 r"""A parser that compiles Go's (RE2's) regular expression syntax into lists of instructions.
 
-Apart from the size limit in program.py, the parser accepts and rejects the same expressions as Go.
+The parser accepts the same expressions as Go, with two exceptions: the size limit in program.py is
+lower than Go's, and two groups must not have the same name.
+
 Each rejection raises `InvalidExpression` with a `reason` identifier. The parser does no matching.
 The parser reads an expression in one pass with an explicit stack, so deep nesting cannot exhaust
 Python's stack.
 
 Sources: RE2's syntax page; Go's regexp/syntax (parse.go) with the `Perl` flags, which
-`regexp.MatchString` uses. Where RE2 and Go differ, this parser follows Go, because Serf is written
-in Go. RE2 and Go differ in `\C`, in non-ASCII group names, and in repeat counts with a leading
-zero.
+`regexp.MatchString` uses. RE2 and Go differ in `\C`, in non-ASCII group names, and in repeat counts
+with a leading zero. In these cases the parser follows Go, because Serf is written in Go.
 """
 
 from __future__ import annotations

@@ -10,8 +10,8 @@ Cost: one step runs one instruction for all positions together, and most searche
 instruction at most once. Each character set also costs one step per distinct character of the text.
 An instruction runs more than once only inside an unbounded repeat such as `*`, when the repeat
 reaches new positions. A search that would take more than `STEPS_MAX` steps is rejected, and so is
-an expression whose program would exceed `SIZE_MAX` instructions. RE2 and Go accept such searches
-and expressions.
+an expression whose program would exceed `SIZE_MAX` instructions. RE2 and Go have no limit on
+steps, and accept much larger programs.
 
 An RE2 binding is not used, for three reasons: RE2 is a compiled library, it differs from Go in the
 cases listed in parser.py, and it lets a single expression from a peer use megabytes of memory. The
@@ -209,7 +209,7 @@ def compile_expression(expression: str) -> TagExpression:
         expression: A regular expression in the syntax of RE2 and Go. Matching is not anchored.
 
     Raises:
-        InvalidExpression: The expression is invalid in RE2, or compiles to too many instructions.
+        InvalidExpression: The expression is invalid, or compiles to too many instructions.
             The exception's `reason` identifies the problem.
 
     Complexity: O(length + `SIZE_MAX`) for each level of nesting.
