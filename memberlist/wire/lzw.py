@@ -86,11 +86,11 @@ def _ending(bits: int, count: int, width: int, high: int, code: int) -> bytes:
 
 
 def decompress(data: bytes, limit: int) -> bytes:  # noqa: C901 - a call per code doubles it
-    """Return the decompressed `data`, which may have at most `limit` bytes.
+    """Decompress `data` and return the result, whose size must not exceed `limit` bytes.
 
     Raises:
-        DecodeError: `truncated` (no end code), `bad-compression` (a code that is not defined),
-            `too-large` (more than `limit` bytes).
+        DecodeError: The reason is `truncated` (no end code), `bad-compression` (a code that is not
+            defined) or `too-large` (more than `limit` bytes).
 
     Complexity: O(len(data) + output); the table holds at most 8 MiB.
 

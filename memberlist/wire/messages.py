@@ -1,7 +1,7 @@
 """The wire messages as plain objects, one class per type; an alive message is a `Node`.
 
-This module neither encodes messages (see codec.py) nor handles them (see memberlist.py). The codec
-maps the attribute names to the field names of HashiCorp's wire format.
+This module neither encodes messages (see codec.py) nor handles them (see inbox.py and exchange.py).
+The codec maps the attribute names to the field names of HashiCorp's wire format.
 
 Source: memberlist `net.go`.
 """

@@ -185,10 +185,10 @@ class StreamDecoder:
         Bytes after the message, or after an error, are ignored.
 
         Raises:
-            DecodeError: `label`, `plaintext` (encryption is required), `encrypted` (this member has
-                no key), `decrypt`, `unknown-type`, `malformed`, `bad-field`, `bad-compression`,
-                `truncated` (the decrypted or compressed data is incomplete), `too-large` or
-                `too-many-refused` (a push/pull has too many invalid entries).
+            DecodeError: The reason is `label`, `plaintext` (encryption is required), `encrypted`
+                (this member has no key), `decrypt`, `unknown-type`, `malformed`, `bad-field`,
+                `bad-compression`, `truncated` (the decrypted or compressed data is incomplete),
+                `too-large` or `too-many-refused` (a push/pull has too many invalid entries).
 
         Complexity: amortised O(len(data)), regardless of the chunk size.
         """
@@ -349,9 +349,10 @@ class StreamDecoder:
         """Decode all buffered push/pull entries but the last, by splitting at `NODE_STATE_PREFIX`.
 
         A resulting piece is a whole entry if it is in the cache or decodes without leftover bytes.
-        A piece might be only part of an entry, or more than one entry, if an entry's metadata
-        contains the prefix, or if an entry's fields are not in alphabetical order. From the first
-        piece that is not a whole entry, `_take_value` reads the entries one by one.
+        Splitting can fail in two cases: an entry's metadata contains the prefix, or an entry's
+        fields are not in alphabetical order. A piece may then be part of an entry, or more than one
+        entry. From the first piece that is not a whole entry, `_take_value` reads the entries one
+        by one.
         """
         first, *pieces = bytes(self._buffer).split(NODE_STATE_PREFIX, self._nodes_missing)
         if first or not pieces:
