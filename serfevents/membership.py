@@ -13,7 +13,7 @@ Deviations from Serf:
 - if a member is pruned (`force_leave` with `prune`) while its status is leaving, a timer removes it
   from the member table later, whereas Serf sleeps with its lock held;
 - this member broadcasts a new join intent if a peer's push/pull state lists this member with a
-  later Lamport time than this member's latest intent has.
+  Lamport time later than the time of its latest intent.
 
 Source: serf/serf.go handleNodeJoin, handleNodeLeave, handleNodeJoinIntent, handleNodeLeaveIntent,
 handlePrune, reap, reconnect; serf/delegate.go MergeRemoteState.
@@ -81,7 +81,7 @@ class Membership:
         self._window = Window(core, config.coalesce_period, config.quiescent_period, self.flush)
 
     def start(self) -> None:
-        """Start the timers that reap departed members and reconnect to failed members."""
+        """Start the timers that reap failed and left members, and reconnect to failed members."""
         core = self._core
         core.timers.arm(core.now + core.config.reap_interval, self._reap)
         if core.config.reconnect_interval:
@@ -428,7 +428,7 @@ class Membership:
     # --- periodic work -----------------------------------------------------------------------
 
     def _reap(self, _: object) -> None:
-        """Remove the departed members and the stored intents whose timeouts have expired."""
+        """Remove the failed members, left members and stored intents whose timeouts expired."""
         core, roster = self._core, self._roster
         config = core.config
         core.timers.arm(core.now + config.reap_interval, self._reap)

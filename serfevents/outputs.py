@@ -1,7 +1,8 @@
 """The outputs of a `SerfEvents`: effects (I/O requests) for the caller, and application events.
 
-Effects have imperative names, and the protocol tolerates an effect that fails. Events have
-past-tense names. Effects and events share one queue, in the order in which they occurred.
+Effects have imperative names, and events have past-tense names. The protocol tolerates the loss of
+a message that an effect sends. Effects and events share one queue, in the order in which they
+occurred.
 """
 
 from __future__ import annotations
@@ -370,7 +371,7 @@ class Rotation:
 
 @frozen
 class RotationAdvanced:
-    """A stage of a gossip key rotation is complete on every member.
+    """A stage of a gossip key rotation is complete on every alive member.
 
     `rotation.stage` is the next stage, or `Stage.DONE` if the rotation has finished. During
     `Stage.REMOVE`, this event is emitted after the removal of each old key.

@@ -3,8 +3,8 @@
 This module tracks the queries that await responses, and computes the default query timeout. Queries
 are keyed by Lamport time and ID, because two queries may have the same Lamport time. A query
 finishes at its timeout, or earlier once all remaining expected members have responded. A member
-that fails or leaves is no longer expected. If no expected member remains, the query stays open
-until its timeout. Incoming queries are handled in answers.py.
+that fails or leaves is no longer expected. If the query selects no members, or all selected members
+fail or leave, the query stays open until its timeout. Incoming queries are handled in answers.py.
 
 Source: serf/query.go, serf/serf.go Query, handleQueryResponse.
 """
@@ -51,7 +51,7 @@ _QUERY: Final = Kind.QUERY
 
 
 class _NoFilter(tuple[str, ...]):
-    """A sentinel empty tuple that means "no filter", unlike an empty tuple from the caller."""
+    """A sentinel for "no filter". Unlike a caller's empty tuple, it causes no warning."""
 
     __slots__ = ()
 
