@@ -41,19 +41,46 @@ def _make_error(code: str, details: str | None) -> RpcError:
     return RpcError(code, text)
 
 
+def _make_operations(request: bytes, metadata: Metadata) -> tuple[Any, ...]:
+    """Return the batch of operations that makes one unary call."""
+    core = grpc._cython.cygrpc  # noqa: SLF001
+    return (
+        core.SendInitialMetadataOperation(metadata, 0),
+        core.SendMessageOperation(request, 0),
+        core.SendCloseFromClientOperation(0),
+        core.ReceiveInitialMetadataOperation(0),
+        core.ReceiveMessageOperation(0),
+        core.ReceiveStatusOnClientOperation(0),
+    )
+
+
+def _read_response(operations: tuple[Any, ...]) -> bytes:
+    """Return the response of a completed batch of operations, or raise `RpcError`."""
+    message, status = operations[-2:]
+    if code := status.code():
+        raise _make_error(_CODES.get(code, "UNKNOWN"), status.details())
+    response: bytes | None = message.message()
+    if response is None:
+        raise RpcError("INTERNAL", _NO_MESSAGE)
+    return response
+
+
 def _call_options(channel: Any) -> tuple[int | None, ...] | None:
     """Return the arguments to pass after the deadline to grpcio's private `_channel.call`.
 
     The number of arguments depends on the installed version of `grpcio`.
 
-    Return None if the channel's interface is not recognised.
+    Return None if the interface of the channel or of `execute_batch` is not recognised.
     """
     for options in ((None, None), (None, None, 0)):  # credentials, wait_for_ready, method handle
         with suppress(AttributeError, TypeError):
             call = channel._channel.call(b"/", None, *options)  # noqa: SLF001 - is never sent
             call.cancel(CHANNEL_CLOSED)
-            if all(hasattr(call, name) for name in ("unary_unary", "status", "is_ok")):
-                return options
+            operations = _make_operations(b"", ())
+            grpc._cython.cygrpc.execute_batch(call, operations, None).close()  # noqa: SLF001
+            with suppress(RpcError):
+                _read_response(operations)
+            return options
     return None
 
 
@@ -61,26 +88,12 @@ def _run_batch(
     channel: Any, path: str, request: bytes, metadata: Metadata, timeout: float
 ) -> bytes:
     """Make a blocking unary call through grpcio's private Cython API; return the response."""
-    core = grpc._cython.cygrpc  # noqa: SLF001
-    message, status = core.ReceiveMessageOperation(0), core.ReceiveStatusOnClientOperation(0)
-    operations = (
-        core.SendInitialMetadataOperation(metadata, 0),
-        core.SendMessageOperation(request, 0),
-        core.SendCloseFromClientOperation(0),
-        core.ReceiveInitialMetadataOperation(0),
-        message,
-        status,
-    )
-    flags, deadline = core.PropagationConstants.GRPC_PROPAGATE_DEFAULTS, time.time() + timeout
+    flags = grpc._cython.cygrpc.PropagationConstants.GRPC_PROPAGATE_DEFAULTS  # noqa: SLF001
+    operations, deadline = _make_operations(request, metadata), time.time() + timeout
     channel._channel.segregated_call(  # noqa: SLF001
         flags, path.encode(), None, deadline, metadata, None, ((operations, None),), None
     ).next_event()
-    if code := status.code():
-        raise _make_error(_CODES.get(code, "UNKNOWN"), status.details())
-    response: bytes | None = message.message()
-    if response is None:
-        raise RpcError("INTERNAL", _NO_MESSAGE)
-    return response
+    return _read_response(operations)
 
 
 @cache
@@ -119,8 +132,51 @@ class BlockingCaller:
         return response
 
 
+class _Call:
+    """A call of `AsyncCaller` whose caller is waiting.
+
+    Attributes:
+        deadline: The event loop time at which the call times out. The deadline is infinite while
+            the call is queued, and after the call has timed out.
+        handle: The call object of `grpcio`, or None while the call is queued.
+        batch: The coroutine of `grpcio` that executes the operations.
+        done: The future that the caller waits for. A call that was never queued has no such future.
+        waiter: The future that `batch` is waiting for, if `step` runs `batch`.
+    """
+
+    deadline = inf
+    has_timed_out = False
+    handle: Any = None
+    batch: Any
+    done: asyncio.Future[None]
+    waiter: asyncio.Future[None] | None = None
+
+    def __init__(self, path: str, operations: tuple[Any, ...], timeout: float) -> None:
+        self.path = path
+        self.operations = operations
+        self.timeout = timeout
+
+    def step(self, _: object = None) -> None:
+        """Run `batch` until it waits or ends, like an `asyncio.Task` but with less CPU time."""
+        if self.done.done():  # the caller was cancelled, or the call has failed to start
+            return
+        try:
+            self.waiter = waiter = self.batch.send(None)
+        except StopIteration:
+            self.done.set_result(None)
+        except Exception as error:  # noqa: BLE001 - is raised in the caller
+            self.done.set_exception(error)
+        else:
+            waiter.add_done_callback(self.step)
+
+
 class AsyncCaller:
     """Makes calls on a channel of `grpc.aio`, on the running event loop.
+
+    A call starts immediately if no other call is in flight. Otherwise the call is queued, and one
+    callback sends the queued requests consecutively in the next event loop iteration. Each request
+    is still a separate gRPC call. Sending a request wakes other threads, which often preempt this
+    thread, so less code between two requests saves CPU time on both the client and the server.
 
     One local timer enforces the timeouts of all calls, unless the class has fallen back to the
     public API. The timer is cheaper than a gRPC deadline, which would add a header to each call,
@@ -132,7 +188,8 @@ class AsyncCaller:
         self.loop = asyncio.get_running_loop()
         self._channel = channel
         self._options = _call_options(channel)
-        self._calls: dict[Any, float] = {}  # the deadlines of the calls that have not timed out
+        self._calls: set[_Call] = set()
+        self._queue: list[_Call] = []  # the calls that have not started
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = inf
         self._closing: asyncio.Task[None] | None = None
@@ -141,30 +198,52 @@ class AsyncCaller:
         """Call a method; see `Channel.call`."""
         if self._options is None:
             return await self._call_public(path, request, metadata, timeout)
-        if self._calls:  # concurrent calls that start together need a tenth less CPU time
-            await asyncio.sleep(0)
-            if self._closing is not None:
-                raise RpcError("CANCELLED", CHANNEL_CLOSED, is_sent=False)
-        core = self._channel._channel  # noqa: SLF001
-        call = core.call(path.encode(), None, *self._options)
-        self._calls[call] = deadline = self.loop.time() + timeout
-        if deadline < self._timer_at:
-            self._set_timer(deadline)
+        call = _Call(path, _make_operations(request, metadata), timeout)
+        self._calls.add(call)
         try:
-            response: bytes | None = await call.unary_unary(request, metadata)
+            await (self._prepare(call) if len(self._calls) == 1 else self._enqueue(call))
         except asyncio.CancelledError:
-            call.cancel("the caller was cancelled")
+            if call.handle is not None:
+                call.handle.cancel("the caller was cancelled")
+            if call.waiter is not None:
+                call.waiter.cancel()  # frees the call even if the loop stops before gRPC responds
             raise
         finally:
-            has_timed_out = self._calls.pop(call, None) is None
-        if response is not None:
-            return response
-        if has_timed_out:
-            raise RpcError("DEADLINE_EXCEEDED", _TIMED_OUT)
-        if call.is_ok():
-            raise RpcError("INTERNAL", _NO_MESSAGE)
-        status = await call.status()
-        raise _make_error(_CODES.get(status.code(), "UNKNOWN"), status.details())
+            self._calls.remove(call)
+        try:
+            return _read_response(call.operations)
+        except RpcError:
+            if call.has_timed_out:
+                raise RpcError("DEADLINE_EXCEEDED", _TIMED_OUT) from None
+            raise
+
+    def _prepare(self, call: _Call) -> Any:
+        """Create the gRPC call and start its timeout; return the coroutine that sends the call."""
+        core, channel = grpc._cython.cygrpc, self._channel._channel  # noqa: SLF001
+        call.handle = channel.call(call.path.encode(), None, *self._options or ())
+        call.deadline = self.loop.time() + call.timeout
+        if call.deadline < self._timer_at:
+            self._set_timer(call.deadline)
+        return core.execute_batch(call.handle, call.operations, self.loop)
+
+    def _enqueue(self, call: _Call) -> asyncio.Future[None]:
+        if not self._queue:
+            self.loop.call_soon(self._start_queued)
+        self._queue.append(call)
+        call.done = self.loop.create_future()
+        return call.done
+
+    def _start_queued(self) -> None:
+        """Prepare all queued calls, and then send their requests."""
+        queue, self._queue = self._queue, []
+        for call in queue:
+            if not call.done.done():  # otherwise the caller was cancelled or the channel was closed
+                try:
+                    call.batch = self._prepare(call)
+                except Exception as error:  # noqa: BLE001 - is raised in the caller
+                    call.done.set_exception(error)
+        for call in queue:
+            call.step()
 
     def _set_timer(self, when: float) -> None:
         if self._timer is not None:
@@ -178,11 +257,11 @@ class AsyncCaller:
         If a call's response has already arrived, the call still returns that response.
         """
         now = max(self._timer_at, self.loop.time())
-        for call, deadline in tuple(self._calls.items()):
-            if deadline <= now:
-                del self._calls[call]
-                call.cancel(_TIMED_OUT)
-        self._set_timer(min(self._calls.values(), default=inf))
+        for call in self._calls:
+            if call.deadline <= now:
+                call.deadline, call.has_timed_out = inf, True
+                call.handle.cancel(_TIMED_OUT)
+        self._set_timer(min((call.deadline for call in self._calls), default=inf))
 
     async def _call_public(
         self, path: str, request: bytes, metadata: Metadata, timeout: float
@@ -203,5 +282,8 @@ class AsyncCaller:
         """Close the channel; calls in flight fail."""
         self._set_timer(inf)
         for call in self._calls:
-            call.cancel(CHANNEL_CLOSED)
+            if call.handle is not None:
+                call.handle.cancel(CHANNEL_CLOSED)
+            elif not call.done.done():
+                call.done.set_exception(RpcError("CANCELLED", CHANNEL_CLOSED, is_sent=False))
         self._closing = self.loop.create_task(self._channel.close())

@@ -19,9 +19,10 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def server():
-    started, ended = threading.Event(), threading.Event()
+    started, ended, requests = threading.Event(), threading.Event(), []
 
     def respond(request, context):
+        requests.append(request)
         if request == b"reject":
             context.abort(grpc.StatusCode.NOT_FOUND, "no such key")
         if request == b"sleep":
@@ -37,7 +38,7 @@ def server():
         server = grpc.server(pool, [grpc.method_handlers_generic_handler("Test", methods)])
         address = "127.0.0.1", server.add_insecure_port("127.0.0.1:0")
         server.start()
-        yield SimpleNamespace(address=address, started=started, ended=ended)
+        yield SimpleNamespace(address=address, started=started, ended=ended, requests=requests)
         ended.set()
         server.stop(0).wait()
 
@@ -151,3 +152,81 @@ def test_a_response_that_arrived_in_time_survives_a_blocked_event_loop(server):
         channel.close()
 
     asyncio.run(main())
+
+
+async def queue_calls(channel, server, *requests):
+    """Return a task for a call in flight, and one for each request, which is queued but unsent."""
+    tasks = [asyncio.create_task(call_async(channel, b"hang"))]
+    assert await asyncio.to_thread(server.started.wait, 20)
+    tasks += [asyncio.create_task(call_async(channel, *each)) for each in requests]
+    await asyncio.sleep(0)
+    assert len(channel._main._queue) == len(requests)
+    return tasks
+
+
+def test_calls_that_are_sent_together_succeed_and_fail_independently(server):
+    async def main():
+        channel = GrpcChannel(server.address, None)
+        requests = [b"a"], [b"reject"], [b"b", (("token", 1),)], [b"c", (("token", "d"),)]
+        hanging, *tasks = await queue_calls(channel, server, *requests)
+        results = await asyncio.wait_for(asyncio.gather(*tasks, return_exceptions=True), 20)
+        channel.close()
+        await failure(hanging)
+        return results
+
+    first, rejected, bad_metadata, last = asyncio.run(main())
+    assert (first, rejected.code, last) == (b"a", "NOT_FOUND", b"cd")
+    assert isinstance(bad_metadata, TypeError)
+
+
+def test_a_queued_call_that_is_cancelled_is_not_sent(server):
+    async def main():
+        channel = GrpcChannel(server.address, None)
+        hanging, cancelled, kept = await queue_calls(channel, server, [b"a"], [b"b"])
+        call = channel._main._queue[0]
+        cancelled.cancel()
+        assert await asyncio.wait_for(kept, 20) == b"b"
+        assert call.handle is None  # the server may also miss a call that is cancelled quickly
+        channel.close()
+        await failure(hanging)
+
+    asyncio.run(main())
+    assert server.requests == [b"hang", b"b"]
+
+
+def test_closing_the_channel_fails_a_queued_call_as_unsent(server):
+    async def main():
+        channel = GrpcChannel(server.address, None)
+        tasks = await queue_calls(channel, server, [b"a"])
+        channel._main.close()
+        errors = [await failure(task) for task in tasks]
+        channel.close()
+        return [(error.code, error.is_sent) for error in errors]
+
+    assert asyncio.run(main()) == [("CANCELLED", True), ("CANCELLED", False)]
+    assert server.requests == [b"hang"]
+
+
+def test_a_changed_batch_function_selects_the_public_api(monkeypatch):
+    async def main():
+        async with grpc.aio.insecure_channel("127.0.0.1:1") as channel:
+            monkeypatch.setattr(grpc._cython.cygrpc, "execute_batch", lambda _call: None)
+            assert grpc_calls._call_options(channel) is None
+
+    asyncio.run(main())
+
+
+def test_a_call_that_is_cancelled_after_leaving_the_queue_ends_on_both_sides(server):
+    async def main():
+        channel = GrpcChannel(server.address, None)
+        other = asyncio.create_task(call_async(channel, b"sleep"))
+        (task,) = await queue_calls(channel, server)
+        (waiter,) = (call.waiter for call in channel._main._calls if call.waiter)
+        task.cancel()
+        assert await asyncio.to_thread(server.ended.wait, 20)
+        await other
+        channel.close()
+        return waiter
+
+    # A pending future would keep grpcio's poller running after the event loop has been closed.
+    assert asyncio.run(main()).cancelled()
