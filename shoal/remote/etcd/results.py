@@ -86,16 +86,18 @@ def put_result(put: Put, lease: int, response: Any, revision: int) -> PutOk:
 
     `lease` is the ID of the lease that implements the key's TTL, if the key has a TTL.
     """
-    old = record(response.prev_kv) if response.HasField("prev_kv") else None
     owner = put.owner if isinstance(put.owner, str) else session_of(lease)
     rare = (0, "", 0, owner, put.ttl if isinstance(put.ttl, int) else None) if owner else None
-    value, created, version = put.value, revision, 1
-    if old is not None:
-        created, version = old[3], old[5] + 1
-        if put.keep_value:
-            value, rare = old[1], rare or (None if None in {put.owner, put.ttl} else old[6])
+    value, created, version, old = put.value, revision, 1, None
+    if existed := response.HasField("prev_kv"):
+        previous = response.prev_kv
+        created, version = previous.create_revision, previous.version + 1
+        if put.keep_value or put.want_previous:
+            old = record(previous)
+            if put.keep_value:
+                value, rare = old[1], rare or (None if None in {put.owner, put.ttl} else old[6])
     new = put.key, value, 0, created, revision, version, rare, 0, -1
-    return PutOk(new, old if put.want_previous else None, old is None)
+    return PutOk(new, old if put.want_previous else None, not existed)
 
 
 class TxnReader:
