@@ -115,7 +115,8 @@ class KeyRotation:
         """Return a reason to stop if a member has failed or has just joined; otherwise "".
 
         A failed or newly joined member may lack the new key, so the next stage could leave that
-        member unable to communicate with the cluster.
+        member unable to communicate with the cluster. The check applies only in the stages
+        `VERIFY_INSTALLED` and `VERIFY_USED`.
         """
         if rotation.stage not in (Stage.VERIFY_INSTALLED, Stage.VERIFY_USED):
             return ""

@@ -257,7 +257,7 @@ class SerfEvents:
     def statistics(self) -> dict[str, str]:
         """Return the member counts, Lamport clocks, queue lengths and encryption status.
 
-        The dictionary's keys are the same as in the output of `serf info`.
+        Each value has the same key as in the output of `serf info`.
         """
         core, roster = self._core, self._roster
         values = {
@@ -321,7 +321,7 @@ class SerfEvents:
 
     @property
     def is_over(self) -> bool:
-        """Whether this member has left or was shut down.
+        """Whether this member has left, was shut down, or has lost a name conflict.
 
         While this property is true, network input is ignored, and methods such as `fire` raise
         `NotRunning`.
@@ -511,7 +511,7 @@ class SerfEvents:
         """Send a user event to all members, including this one, and return its Lamport time.
 
         Raises:
-            PayloadTooLarge: The event exceeds `config.user_event_size_limit`.
+            PayloadTooLarge: The encoded event exceeds `config.user_event_size_limit`.
             QueueFull: Too many events are in flight; try again after some gossip rounds.
             NotRunning: This member has stopped, or is leaving and has finished gossiping its leave
                 intent.
@@ -549,8 +549,8 @@ class SerfEvents:
 
         Args:
             name: The query's name. Names that match `_serf_*` are reserved, except for `_serf_ping`
-                without a payload. Members acknowledge `_serf_ping` but do not report it to their
-                application.
+                without a payload. Members do not report `_serf_ping` to their application, but they
+                acknowledge it if `ack` is true.
             payload: Application-defined data that is delivered with the query.
             now: The current time.
             nodes: Names of the members to query; None for all members. An empty collection also
@@ -606,7 +606,7 @@ class SerfEvents:
         Raises:
             UnknownQuery: The query is unknown, has expired, already has a response, or was received
                 by another member.
-            PayloadTooLarge: The response exceeds `config.query_response_size_limit`.
+            PayloadTooLarge: The encoded response exceeds `config.query_response_size_limit`.
         """
         self._require_running()
         check_bytes(payload, "payload")

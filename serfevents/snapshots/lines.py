@@ -45,8 +45,9 @@ def encode_record(record: Record) -> bytes:
 
     Raises:
         ValueError: `record` cannot be encoded as a line. A member name or coordinate JSON must not
-            exceed `NAME_MAX` bytes or contain a line break. A Lamport time must fit in 64 bits, and
-            an address must be an IP address and a port.
+            exceed `NAME_MAX` bytes or contain a line break. A Lamport time must fit in 64 bits. An
+            address must be an IP address and a port, or `(name, 0)` for a member that is addressed
+            by name.
 
     >>> encode_record(Alive("n1", ("2001:db8::1", 7946)))
     b'alive: n1 [2001:db8::1]:7946\n'
@@ -81,7 +82,7 @@ def decode_line(line: bytes) -> Record | None:
             or `unknown`.
 
     Deviation from Serf: this function rejects an address that is not an IP address and a port. Serf
-    reads such a line without error, and fails only when it tries to join that address.
+    does not validate the address when it reads the line.
     """
     if len(line) > LINE_MAX:
         raise DecodeError(
