@@ -33,8 +33,8 @@ class Stats:
             `member_reap` count the members that were updated, left, failed, or were removed from
             the member list, respectively.
         member_flap: Members that rejoined within `Config.flap_timeout` after failing.
-        refutations: The number of times that this member broadcast a join intent to refute a leave
-            intent about itself, or a status that a peer's push/pull state lists for it.
+        refutations: The number of join intents that this member broadcast to refute a claim about
+            itself. The claim is a leave intent, or a newer status time in a peer's push/pull state.
         rejected: Maps each rejection reason to the number of received messages, or parts of
             messages, that were rejected for that reason. It also counts messages that could not be
             forwarded (`queue-full`), and responses to internal queries that could not be sent

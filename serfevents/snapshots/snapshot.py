@@ -4,7 +4,7 @@
 which compaction is due. It opens no files: it returns the bytes to append and the bytes to replace
 the file with, and the driver writes them.
 
-A driver must follow these steps, which differ from Serf's only in how the file is replaced:
+A driver must follow these steps:
 
 1. At startup, use `SnapshotReader` to read the snapshot file and any replacement file that an
    interrupted compaction left behind. Call `starting_steps` and perform the returned steps. Create
@@ -163,7 +163,7 @@ class Snapshot:
         self._is_leaving = False
 
     def compacted(self) -> bytes:
-        """Return the contents of the shortest file that restores the same state. O(members).
+        """Return the contents of a compacted file that restores the same state. O(members).
 
         The call has no side effects. Serf's compaction drops the `leave` line, but this method
         keeps it. The `leave` line is written before the clock lines, because a reader may reset the

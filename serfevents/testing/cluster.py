@@ -55,7 +55,7 @@ class Cluster(Network):
     sent `retransmit_mult * ceil(log10(n + 1))` times, where n is the number of members that the
     sender considers alive. The layer also delivers direct messages, and runs a push/pull between
     each member and a random peer in each `push_pull_interval`. Links may lose, duplicate and delay
-    packets, but those faults do not affect push/pulls, which fail only if a link is cut, the
+    packets, but those faults do not affect push/pulls. A push/pull fails only if a link is cut, the
     network is partitioned, or a member is paused or stopped. The layer reports joins, leaves and
     tag changes automatically. Use `notify` to report a failure.
 
@@ -92,7 +92,8 @@ class Cluster(Network):
         """Prepare an empty cluster.
 
         Args:
-            make: The factory that creates a member's state machine from a `Birth`.
+            make: The factory that creates a member's state machine. The factory receives a `Birth`,
+                which holds the member's name, address, configuration and other arguments.
             seed: The seed for all random choices.
             config: The configuration of every member. None selects the defaults, with snapshots
                 enabled.
@@ -252,7 +253,8 @@ class Cluster(Network):
     def start(self, count: int, *, warm: bool = True) -> list[str]:
         """Start `count` members and return their names.
 
-        If `warm` is true, the members already know each other. Otherwise each member starts alone.
+        If `warm` is true, the new members know each other, but do not know members that were
+        started earlier. Otherwise each member starts alone.
         """
         first = len(self._addresses) + 1
         names = [self.add(f"n{number}") for number in range(first, first + count)]
