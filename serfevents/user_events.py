@@ -1,8 +1,8 @@
 """User events: gossiped to all members, and delivered at most once, mostly in Lamport time order.
 
-This module implements the event buffer, which is used to detect duplicates and to replay events to
-new members. The module also decides which events are too old to accept. The module does not access
-the member table.
+A member that restarts without a snapshot can receive an event again. This module implements the
+event buffer, which is used to detect duplicates and to replay events to new members. The module
+also decides which events are too old to accept. The module does not access the member table.
 
 Source: serf/serf.go UserEvent, handleUserEvent.
 """

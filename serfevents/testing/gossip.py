@@ -1,4 +1,4 @@
-"""One member's gossip queue, which sends in the same order as a real Serf agent.
+"""One member's gossip queue, which approximates the send order of a real Serf agent.
 
 This module implements the send order and the retransmit limit. A new broadcast replaces a queued
 broadcast that has the same `Broadcast.key`. The queue does not depend on time or on network links.
@@ -20,8 +20,8 @@ class GossipQueue:
     Within a kind, the broadcasts with the fewest transmissions are sent first, and among those the
     newest broadcast is sent first.
 
-    Real Serf agents also send the newest broadcast first, so broadcasts can arrive out of order
-    even without network faults.
+    Broadcasts can therefore arrive out of order even without network faults. Real Serf agents also
+    prefer newer broadcasts, but compare sizes first and send the largest broadcast that fits.
     """
 
     __slots__ = ("_entries", "_keys", "_mult")

@@ -1,8 +1,8 @@
 """The safety invariants of a simulated cluster, which must hold under any network fault.
 
-This module checks one run incrementally, at a cost per step of O(outputs). Only the simulator uses
-this module. The checks do not depend on the simulated links and faults, so they can also be applied
-to a recorded run of real processes.
+This module checks one run incrementally, after each step (one input to one state machine). Only the
+simulator uses this module. The checks of outputs do not depend on the simulated links and faults,
+so those checks can also be applied to a recorded run of real processes.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class Invariants:
     | `clock` | no Lamport clock decreases; the event clock exceeds each delivered event's time |
     | `query` | queries and responses are reported once; each query finishes once, by its deadline |
     | `status` | a member's changes are reported in a possible order, such as join, then leave |
-    | `rebroadcast` | a member sends an intent at most once, plus once per join of its subject |
+    | `rebroadcast` | a member sends an intent about X at most once, plus once each time X joins |
     | `bounded` | the number of outputs for one input is limited (see `OUTPUTS_MAX`) |
     | `busy` | after an input, no deadline is in the past |
     """
@@ -93,8 +93,9 @@ class Invariants:
         """Initialise with no members.
 
         Args:
-            every: The number of steps between calls of a state machine's `check_invariants`; 0
-                disables the calls.
+            every: The number of steps, counted over the whole cluster, between calls of
+                `check_invariants`; 0 disables the calls. Each call checks only the state machine
+                that handled the latest step.
             coalesced: Whether member changes are coalesced. If so, the `status` rule is not
                 checked.
             events_max: The number of user events that one input is expected to deliver at most.

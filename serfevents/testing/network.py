@@ -207,7 +207,7 @@ class Network:
 
         Args:
             name: The state machine's name. Pausing a paused state machine has no effect.
-            timers: If True, the state machine's timers keep firing, and only its incoming and
+            timers: If True, the state machine's timers keep firing, while its other inputs and its
                 outgoing packets are delayed, as in the Lifeguard paper's experiments. If False, the
                 state machine behaves like a stopped process, and handles its timeouts late when it
                 resumes.
