@@ -75,7 +75,7 @@ class LocalClient:
     # --- requests that complete later
 
     def write(self, request: bytes, decode: Decode[T]) -> Pending[T]:
-        """Replicate a request and apply it exactly once.
+        """Replicate a request and apply it at most once.
 
         `decode` receives the response, or the error that `StoreClient.write` would raise, and
         returns the result. A cancelled request may still be applied.

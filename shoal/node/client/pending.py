@@ -1,7 +1,7 @@
 """`PendingRequest`: a future-like object for a request, with less overhead than `asyncio.Future`.
 
-The request's done callback runs immediately, not in the next event-loop iteration. The responses
-that such callbacks produce are therefore ready for the server's current flush, which sends them to
+The request's done callback runs immediately, not in the next event-loop iteration. The server can
+therefore send the responses that such callbacks produce in the same iteration. The responses go to
 the clients in one batch, before any messages to other servers.
 """
 

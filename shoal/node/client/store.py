@@ -147,9 +147,10 @@ class ShoalStore(Store):
         return not expect(await self.write(SessionRenew((session,))), RenewOk).missing
 
     def line_prefix(self, kind: str, name: str) -> str:
-        """Return the prefix of the internal store keys for the recipe `name` of the type `kind`.
+        """Return the prefix of the internal store keys of one lock, queue or other recipe.
 
-        The application's listings and watches never show keys with this prefix.
+        `kind` is the recipe's type, and `name` is the name that the application chose. The
+        application's listings and watches never show keys with this prefix.
         """
         escaped = quote(name, safe="")
         if len(escaped) > _NAME_MAX:

@@ -1,14 +1,16 @@
 """Decides which servers vote, by choosing the leader's Raft configuration changes one at a time.
 
-Given the state of Raft and of gossip, the autopilot returns the next change, or None.
+Given the state of Raft and of gossip, the autopilot returns the next change, or None. Gossip
+identifies a member by its name, whereas Raft identifies a server by its ID. A member that loses its
+disk keeps its name, but gets a new server ID.
 
 - A live server that is not in the configuration becomes a learner, unless the server belongs to
   another cluster or is in `Stage.LOOKING` (see `clone_detection`).
 - A learner that has caught up is promoted, if `Replica.may_vote` allows it. If a voter is dead, the
-  learner replaces that voter. If the learner's member was a voter under another server ID before it
-  lost its disk, that old ID is replaced first. While a voter is unresponsive and no voter has been
-  declared dead, the promotion waits for up to `SILENT_VOTER_TIMEOUT` seconds, so that the learner
-  can replace that voter instead of increasing the number of voters.
+  learner replaces that voter. If several voters are dead, a voter with the learner's name is
+  replaced first. While a voter is unresponsive and no voter has been declared dead, the promotion
+  waits for up to `SILENT_VOTER_TIMEOUT` seconds, so that the learner can replace that voter instead
+  of increasing the number of voters.
 - A server whose disk has lost entries, for example because an old copy was restored, is demoted to
   a learner as soon as a majority of the other voters is reachable. The server is promoted again
   once it has the whole log.
@@ -36,7 +38,7 @@ as voters are promoted. A dead voter stays until the roster changes or the same 
 a new disk. A voter that the roster no longer names as a voter is demoted or removed as soon as a
 majority of the remaining voters is reachable.
 
-Source: Raft dissertation 4.2; Consul's autopilot, which removes dead servers immediately.
+Source: Raft dissertation 4.2; Consul's autopilot.
 """
 
 from __future__ import annotations
@@ -97,9 +99,9 @@ class Autopilot:
     def is_settled(self, configuration: Configuration, servers: Mapping[str, ServerInfo]) -> bool:
         """Return True if `next_change` would have nothing to do, whatever Raft's status is.
 
-        In the usual state of a cluster, the known servers are exactly the voters, their number is
-        odd, and no server has left or has lost entries. This check is much cheaper than building
-        the `Status` for `next_change`.
+        Only the usual state of a cluster without a roster is recognised: the known servers are
+        exactly the voters, their number is odd, and no server has left or has lost entries. This
+        check is much cheaper than building the `Status` for `next_change`.
         """
         voters = configuration.voters
         if self._roster is not None or configuration.learners or configuration.is_joint:
@@ -183,8 +185,8 @@ class Autopilot:
         """Return whether a server may be added to the Raft configuration.
 
         The server must be alive, must not belong to another cluster, and must not be in
-        `Stage.LOOKING`, in which another server may be running from a copy of the same data
-        directory.
+        `Stage.LOOKING`. In that stage, a server is still checking that no other server is running
+        from a copy of its data directory.
         """
         server = known.server
         is_ours = server.stage in (Stage.NEW, Stage.PLEDGED) or server.cluster == self._cluster
@@ -217,9 +219,9 @@ class Autopilot:
     ) -> str | None:
         """Return the ID of a server to remove from the Raft configuration, or None.
 
-        A server is removed if it has left. A dead server is removed if it is a learner, or if its
-        member is already a voter under a new ID. Without a roster, a dead voter is also removed if
-        the number of voters is even and at least four. The only voter is never removed.
+        A server is removed if it has left. A dead server is removed if it is a learner, or if a
+        new server with the same name is already a voter. Without a roster, a dead voter is also
+        removed if the number of voters is even and at least four. The only voter is never removed.
         """
         is_one_too_many = self._roster is None and len(voters) > 2 and len(voters) % 2 == 0
         voting = {servers[id_].name for id_ in voters if id_ in servers}
