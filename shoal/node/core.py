@@ -114,8 +114,9 @@ class NodeCore(CoordinationAPI, MemberCore):
             connections; see `TlsPolicy`.
         roster: A function that returns the operator's decision on whether a server votes; None to
             choose voters automatically. Set this attribute before startup.
-        majority_after: Seconds after startup after which a majority of `expect` servers is enough
-            to bootstrap a cluster; None to wait indefinitely for all `expect` servers.
+        majority_after: Seconds to wait at startup for all `expect` servers; None to wait
+            indefinitely. After this time, a majority of `expect` servers is enough to bootstrap a
+            cluster.
     """
 
     replica: type[Replica] = ObjectReplica
@@ -550,7 +551,8 @@ def is_disk_broken(error: BaseException) -> bool:
 def restart_log_level(error: BaseException, last_failure: str) -> int:
     """Return the log level for a failed restart, given the message of the previous failure.
 
-    A new cause is a warning. A full disk was already logged when the server stopped.
+    The level is `WARNING` for a new error. The level is `DEBUG` for a repeated error, and for a
+    full disk, which was already logged when the server stopped.
     """
     is_known = is_disk_full(error) or str(error) == last_failure
     return logging.DEBUG if is_known else logging.WARNING

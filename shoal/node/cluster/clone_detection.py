@@ -10,8 +10,8 @@ violates Raft's safety. Two rules prevent this:
 2. A server that sees another live, active member with the same server ID becomes inactive
    immediately and pings that member. If the member responds, one of the disks is a copy, and the
    server stays inactive for the life of the process. If the other member is declared dead, the
-   server becomes active again. In that case the disk was not copied: the disk was moved, or the
-   server's member was renamed.
+   server becomes active again. The server then assumes that its disk was moved or its member was
+   renamed.
 
 A copy that joins a running cluster therefore stays inactive. The original server continues, because
 it ignores members in `Stage.LOOKING`. If both servers were active before their networks were

@@ -1,8 +1,8 @@
 """A gossip member and its Raft-replicated store, combined into one sans-I/O state machine.
 
-`NodeMachine` is a `SerfAgent` that also owns a `ReplicatedStore`. It makes the decisions that
-involve both gossip and Raft. `NodeMachine` decides when to bootstrap a cluster, which servers' Raft
-messages to accept, which servers vote, and which address each server has.
+`NodeMachine` is a `SerfAgent` that also owns a `ReplicatedStore`. `NodeMachine` makes the decisions
+that involve both gossip and Raft: when to bootstrap a cluster, which servers' Raft messages to
+accept, which servers vote, and which address each server has.
 
 A driver or simulator runs a `NodeMachine` through the same sans-I/O interface as a `SerfAgent`, and
 `poll` returns the outputs of both the agent and the store. A caller may pass inputs for the store
@@ -293,7 +293,7 @@ class NodeMachine(SerfAgent):
             self._announce()
 
     def allow_founding(self, allowed: bool, now: float) -> None:
-        """Allow or forbid bootstrapping. The caller forbids it while a join is in progress."""
+        """Allow or forbid bootstrapping a new cluster. Bootstrapping is allowed by default."""
         self._may_found = allowed
         self._advance(now)
 

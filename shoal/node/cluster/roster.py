@@ -1,10 +1,10 @@
 """The operator's decisions about which servers vote.
 
-`shoal.Node` and the Consul server leave these decisions to the autopilot, the component that
-changes the Raft configuration automatically. In etcd the operator decides with `member add` and
-`member remove`, and in ZooKeeper with `zoo.cfg`. The etcd and ZooKeeper servers therefore give the
-autopilot a `Roster`. With a roster, the autopilot does not choose voters, and only applies the
-operator's decisions in a safe order.
+`shoal.Node` and Shoal's Consul and etcd servers leave these decisions to the autopilot, the
+component that changes the Raft configuration automatically. In ZooKeeper, the operator lists the
+voters in `zoo.cfg`. Shoal's ZooKeeper server therefore gives the autopilot a `Roster`. With a
+roster, the autopilot does not choose voters, and only applies the operator's decisions in a safe
+order.
 """
 
 from __future__ import annotations

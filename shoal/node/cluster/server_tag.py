@@ -39,9 +39,10 @@ class Stage(Enum):
     The server must catch up as a learner before it votes again.
     """
     LOOKING = "looking"
-    """The server is inactive in Raft, because another server may run from a copy of its data.
+    """The server is inactive in Raft, because a copy of its data directory might be in use.
 
-    The server is still checking for such a clone, or has found one; see `clone_detection`.
+    The server is still checking for a clone that uses such a copy, or has found one; see
+    `clone_detection`.
     """
 
 
