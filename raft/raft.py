@@ -156,6 +156,11 @@ class Raft:
         return leader.rounds.lease_end if leader.rounds.has_lease and leader.has_committed else None
 
     @property
+    def regressed(self) -> bool:
+        """Whether this server has lost entries that it had acknowledged; see `Status.regressed`."""
+        return self._core.regressed
+
+    @property
     def commit_index(self) -> int:
         """The highest index that is known to be committed."""
         return self._core.commit

@@ -194,6 +194,7 @@ def test_an_inconsistent_heartbeat_does_not_bar_the_follower_from_voting() -> No
 
     assert rejections(server) == ["unsound heartbeat"]
     assert not server.status().regressed
+    assert not server.regressed
 
 
 def test_a_configuration_without_voters_is_not_taken() -> None:

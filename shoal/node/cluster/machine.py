@@ -414,8 +414,7 @@ class NodeMachine(SerfAgent):
                 self._found(memory, keeping)
             return
         is_led = self._is_led or store.raft.leader is not None or store.raft.commit_index > 1
-        # A regressed server cannot be the leader, and the leader's status is expensive to build.
-        has_regressed = store.raft.role is not raft.Role.LEADER and store.raft.status().regressed
+        has_regressed = store.raft.regressed
         if (is_led, has_regressed) != (self._is_led, self._has_regressed):
             self._is_led, self._has_regressed = is_led, has_regressed
             self._announce()

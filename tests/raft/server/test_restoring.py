@@ -192,6 +192,7 @@ def test_a_log_that_lost_its_tail_is_reported(commit: int, applied: int) -> None
 
     assert of(LogRegression, drain(server)) == [LogRegression(2, 5)]
     assert server.status().regressed
+    assert server.regressed
     assert server.commit_index == 2
 
 
