@@ -59,6 +59,7 @@ class Commands:
 
     Attributes:
         pending: The unfinished commands by request number, in the order of their deadlines.
+        registration: The entry of the `Register` request that is in flight, or None.
     """
 
     def __init__(self, outbox: Outbox, rng: Random, emit: Callable[[Output], None]) -> None:
@@ -70,7 +71,7 @@ class Commands:
         self._queued: OrderedDict[int, _Command] = OrderedDict()
         self._sent: dict[bytes, _Command] = {}
         self._session: Session | None = None
-        self._registration: bytes | None = None
+        self.registration: bytes | None = None
 
     @property
     def due(self) -> float:
@@ -88,10 +89,10 @@ class Commands:
         """
         session = self._session
         if session is None:
-            if self._queued and self._registration is None:
+            if self._queued and self.registration is None:
                 nonce = self._rng.getrandbits(63)
-                self._registration = request_entry(encode_request(Register()), nonce)
-                self._outbox.add(self._registration, now)
+                self.registration = request_entry(encode_request(Register()), nonce)
+                self._outbox.add(self.registration, now)
             return
         while self._queued:
             command = next(iter(self._queued.values()))
@@ -108,7 +109,7 @@ class Commands:
         """Handle the result of an entry, if this server submitted the entry."""
         command = self._sent.get(entry)
         if command is None:
-            if entry == self._registration and isinstance(result, SessionRegistered):
+            if entry == self.registration and isinstance(result, SessionRegistered):
                 self._session = Session(result.session)
                 self._end_registration()
         elif isinstance(result, bytes):
@@ -160,6 +161,6 @@ class Commands:
         self._outbox.discard(command.entry)
 
     def _end_registration(self) -> None:
-        if self._registration is not None:
-            self._outbox.discard(self._registration)
-            self._registration = None
+        if self.registration is not None:
+            self._outbox.discard(self.registration)
+            self.registration = None

@@ -197,11 +197,13 @@ class ReplicatedStateMachine:
         """Fire the timers that are due at `now`; an early call changes nothing."""
         now = self._clock(now)
         self.raft.handle_timeout(now)
-        self._follow_leader()
-        self._commands.handle_timeout(now)
-        self._commands.send(now)
-        self._membership.handle_timeout(now)
-        self._outbox.handle_timeout(now)
+        commands, membership, outbox = self._commands, self._membership, self._outbox
+        if commands.pending or commands.registration is not None or membership.due != inf:
+            self._follow_leader()
+            commands.handle_timeout(now)
+            commands.send(now)
+            membership.handle_timeout(now)
+            outbox.handle_timeout(now)
 
     # --- inputs from the driver
 
@@ -224,7 +226,8 @@ class ReplicatedStateMachine:
         if is_behind and type(message) in _WITH_ENTRIES and self._is_overloaded:
             return  # The sender retransmits, as after a lost message.
         self.raft.receive(message, now)
-        self._follow_leader()
+        if self._commands.pending or self._membership.pending:  # hot path: `_follow_leader` inlined
+            self._outbox.follow_leader(now)
 
     def persisted(self, seq: int, now: float) -> None:
         """Report that everything up to `Persist(seq)` is durable."""
@@ -271,7 +274,8 @@ class ReplicatedStateMachine:
                 `Apply` or `Restore` has not been reported yet.
             TypeError: `task` or `result` has the wrong type.
         """
-        now = self._clock(now)
+        if now is not self.now:
+            now = self._clock(now)
         if type(task) is Apply:
             self._on_applied(task.entries, result, now)
         elif type(task) is Query:
@@ -576,10 +580,12 @@ class ReplicatedStateMachine:
 
     def _on_applied(self, entries: Entries, results: Any, now: float) -> None:
         """Complete the requests of a finished `Apply` task, and queue `TakeSnapshot` if due."""
-        last = self._applied + len(entries.payloads)
+        count = len(entries.payloads)
+        last = self._applied + count
         if entries.first_index != self._applied + 1 or last > self._dispatched:
             _check_open(False, Apply(entries))
-        count = len(entries.payloads) - len(entries.marks)
+        if entries.marks:
+            count -= len(entries.marks)
         if not isinstance(results, (tuple, list)) or len(results) != count:
             raise TypeError(f"result must be a tuple with one element for each of {count} commands")
         self._applied = last
