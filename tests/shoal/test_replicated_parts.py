@@ -296,6 +296,18 @@ def test_a_command_that_is_sent_twice_is_executed_once() -> None:
     assert isinstance(decode_result(first.result), PutOk)
 
 
+def test_has_advanced_is_set_by_a_write_but_not_by_a_read() -> None:
+    alone = Alone().led()
+    session = alone.session()
+    alone.machine.has_advanced = False
+
+    alone.answer(alone.machine.query(encode_command(Get("a")), alone.now))
+    assert not alone.machine.has_advanced
+
+    alone.execute(session.command(encode_command(Put("a", b"1")))[1])
+    assert alone.machine.has_advanced
+
+
 def test_reads_return_committed_state() -> None:
     alone = Alone().led()
     alone.execute(alone.session().command(encode_command(Put("a", b"1")))[1])

@@ -75,6 +75,9 @@ class LogWriter:
             are durable.
         on_saved: Called with `number` when `SaveBootstrapState(number)` is durable.
         on_failure: Called with the error if a write fails.
+
+    Attributes:
+        pending: The log writes that are queued for the next `flush`.
     """
 
     def __init__(
@@ -95,16 +98,11 @@ class LogWriter:
         self._loop = asyncio.get_running_loop()
         self._worker = self._make_worker()
         self._is_writing = False
-        self._pending: list[Persist] = []
-
-    @property
-    def has_pending(self) -> bool:
-        """Whether log writes are queued for the next `flush`."""
-        return bool(self._pending)
+        self.pending: list[Persist] = []
 
     def append(self, persist: Persist) -> None:
         """Queue a log write for the next `flush`."""
-        self._pending.append(persist)
+        self.pending.append(persist)
 
     def flush(self) -> int | None:
         """Start writing the queued `Persist` requests with one fsync, unless a write is running.
@@ -114,9 +112,9 @@ class LogWriter:
             call, and None otherwise. If a `seq` is returned, `on_written` is not called for that
             write.
         """
-        if not self._pending or self._is_writing:
+        if not self.pending or self._is_writing:
             return None
-        persists, self._pending = self._pending, []
+        persists, self.pending = self.pending, []
         self._is_writing = True
         return self._write(persists)
 

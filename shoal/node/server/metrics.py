@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from raft import LeaderChanged, Role
 from shoal.metrics import Distribution, Family, counter, gauge
@@ -13,6 +13,9 @@ from shoal.node.wire.responses import Answer, Done
 
 class Timings:
     """The latency and traffic measurements of one server; times are in seconds.
+
+    Args:
+        clock: Returns the current time. Any thread may call the function.
 
     Attributes:
         syncs: Time to make entries durable on the local disk.
@@ -25,10 +28,11 @@ class Timings:
         received: Bytes of Raft messages received, by server ID.
     """
 
-    def __init__(self, now: float) -> None:
-        self.syncs = Distribution()
-        self.commits = Distribution()
-        self.elections = Distribution()
+    def __init__(self, clock: Callable[[], float]) -> None:
+        now = clock()
+        self.syncs = Distribution(clock=clock)
+        self.commits = Distribution(clock=clock)
+        self.elections = Distribution(clock=clock)
         self.request: int | None = None
         self.sent: Counter[str] = Counter()
         self.received: Counter[str] = Counter()

@@ -93,7 +93,7 @@ class StoreServer:
     ) -> None:
         assert machine.store is not None
         self._loop = asyncio.get_running_loop()
-        self.timings = Timings(self._loop.time())
+        self.timings = Timings(self._loop.time)
         self._log_writer = log_writer(
             disk, memory, self.timings, self._written, self._bootstrap_state_saved, on_failure
         )
@@ -297,11 +297,11 @@ class StoreServer:
             self._write_answers()
             return
         self._send_outputs()
-        if (seq := self._log_writer.flush()) is not None:
+        if self._log_writer.pending and (seq := self._log_writer.flush()) is not None:
             # The write is already durable, so its acknowledgement need not wait for the loop.
             self._store.persisted(seq, self._loop.time())
             self._send_outputs()
-            if self._log_writer.has_pending:
+            if self._log_writer.pending:
                 self.schedule_flush()
         self._wake_by(self._store.next_timeout())
 
@@ -310,16 +310,17 @@ class StoreServer:
         self._is_scheduled = True  # outputs produced in the meantime are handled below
         try:
             store = self._store
-            while True:
-                while (output := store.poll()) is not None:
+            while (output := store.poll()) is not None or self._deferred:
+                if output is None:
+                    self._deferred.pop(0)()
+                else:
                     self.take(output)
-                if not self._deferred:
-                    break
-                self._deferred.pop(0)()
             if self._is_member_due:
                 self._is_member_due = False
                 self._pump()
-            self._watches.answer()
+            if store.has_advanced or not self._watches.is_idle:
+                store.has_advanced = False
+                self._watches.answer()
             if self.objects is not None:
                 self.objects.flush()
         finally:
@@ -356,6 +357,7 @@ class StoreServer:
             self._log_writer.save(output)
         elif type(output) is not EntriesCommitted:  # the store has applied the entries
             if isinstance(output, LeaderChanged):
+                self._watches.is_idle = False
                 self.timings.leader_changed(output, self._loop.time())
             if text := narrate(output):
                 level = logging.WARNING if isinstance(output, LogRegression) else logging.INFO

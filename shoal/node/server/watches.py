@@ -108,6 +108,10 @@ class PendingWatches:
         schedule: A function that schedules a call of this object's `answer` method.
         revision: Returns the current revision of the replica.
         has_leader: Returns whether the server knows a leader.
+
+    Attributes:
+        is_idle: Whether `answer` has nothing to do until the revision or the leader changes. A new
+            request or a timeout resets the value to False.
     """
 
     def __init__(
@@ -130,10 +134,11 @@ class PendingWatches:
         # The revision at which `answer` found nothing ready; None after a request or a timeout.
         self._idle_at: float | None = None
         self._leaderless: asyncio.TimerHandle | None = None
+        self.is_idle = True
 
     def wait(self, data: bytes, reply: Reply) -> int:
         """Start an encoded blocking query; return its request number, or 0 if it is rejected."""
-        self._idle_at = None
+        self._idle_at, self.is_idle = None, False
         index, timeout, encoded = decode_wait(data)
         command, _, actor = read_command(encoded)
         try:
@@ -154,7 +159,7 @@ class PendingWatches:
 
     def watch(self, data: bytes, reply: Reply) -> int:
         """Start an encoded `WATCH` request; return its request number, or 0 if it is rejected."""
-        self._idle_at = None
+        self._idle_at, self.is_idle = None, False
         start, end, place, timeout = decode_watch(data)
         if place.revision > self._revision() + 1:
             timeout = min(timeout, AHEAD_TIME)
@@ -182,8 +187,8 @@ class PendingWatches:
 
     def answer(self) -> None:
         """Respond to the requests that are ready, and set the timer for the next timeout."""
-        watches = self._watches
-        if not len(watches):
+        self.is_idle = True
+        if not len(self._watches):
             return
         if self._leaderless is None and not self._has_leader():
             self._leaderless = self._loop.call_later(LEADERLESS_TIME, self._redirect)
@@ -192,9 +197,14 @@ class PendingWatches:
 
     def _answer_ready(self, revision: float) -> None:
         watches = self._watches
-        watches.handle_timeout(self._loop.time())
+        due, now = watches.next_timeout(), self._loop.time()
+        if due is not None and due <= now:
+            watches.handle_timeout(now)
         ready = watches.ready()
-        self._idle_at = None if ready or revision == inf else revision
+        if ready or revision == inf:
+            self._idle_at, self.is_idle = None, False
+        else:
+            self._idle_at = revision
         for number in ready:
             if number not in self._replies:
                 ended = watches.poll(number)
@@ -224,12 +234,12 @@ class PendingWatches:
         self._timer = None if due is None else self._loop.call_at(due, self._wake)
 
     def _wake(self) -> None:
-        self._timer = self._idle_at = None
+        self._timer, self._idle_at, self.is_idle = None, None, False
         self._schedule()
 
     def _redirect(self) -> None:
         """Tell the clients of the waiting watches to retry, unless a leader has been elected."""
-        self._leaderless = None
+        self._leaderless, self.is_idle = None, False
         if not self._has_leader():
             for number, (reply, place) in tuple(self._replies.items()):
                 if place is not None:

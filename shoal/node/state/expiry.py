@@ -12,7 +12,7 @@ from typing import Final
 
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Command, Rebase, Tick
-from raft import ProposalDropped, Role
+from raft import ProposalDropped
 from raft.statemachine import ReplicatedStateMachine
 from raft.statemachine.state import milliseconds
 from shoal.node.state.replica import Replica
@@ -31,16 +31,16 @@ class ExpiryProposer:
         now: The current time.
 
     Attributes:
-        due: When to propose the next `Tick`; None if there are no deadlines, or this server is not
-            the leader.
+        due: When to propose the next `Tick`; None if there are no deadlines. The caller sets the
+            value to None if this server is not the leader.
+        rebased_term: The last term in which this server proposed a `Rebase` entry.
     """
 
     def __init__(self, machine: ReplicatedStateMachine, replica: Replica, now: float) -> None:
         self._machine = machine
         self._raft = machine.raft
         self._replica = replica
-        # The last term in which this server proposed `Rebase`, which aligns the store's clock.
-        self._rebased_term = 0
+        self.rebased_term = 0
         self.due: float | None = None
         # The earliest time for the next `Tick`, which leaves time to apply the previous one.
         self._from = now
@@ -56,31 +56,20 @@ class ExpiryProposer:
         self.propose(Tick(), now)
         return True
 
-    def look(self, now: float, *, has_applied: bool) -> None:
-        """Update `due` from the store's next expiry deadline.
+    def reschedule(self, now: float) -> None:
+        """Update `due` from the store's next expiry deadline; call this only on the leader.
 
         If this server has just become the leader, first propose a `Rebase` entry, which aligns the
         store's clock with this server's clock.
-
-        Args:
-            now: The current time.
-            has_applied: Whether log entries were applied since the last call, so that the expiry
-                deadlines may have changed.
         """
-        if self._raft.role is not Role.LEADER:
-            self.due = None
-            return
-        is_new = self._rebased_term != self._raft.term
-        if is_new:
-            self._rebased_term = self._raft.term
+        if self.rebased_term != (term := self._raft.term):
+            self.rebased_term = term
             self.propose(Rebase(), now)
-        if has_applied or is_new:
-            deadline = self._replica.store.next_deadline
-            if deadline is None:
-                self.due = None
-            else:
-                seconds = (deadline - self._replica.store.clock_offset) / 1000
-                self.due = max(seconds, self._from, now)
+        store = self._replica.store
+        if (deadline := store.next_deadline) is None:
+            self.due = None
+        else:
+            self.due = max((deadline - store.clock_offset) / 1000, self._from, now)
 
     def propose(self, command: Command, now: float) -> None:
         """Propose a store command that belongs to no client session.

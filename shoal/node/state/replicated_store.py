@@ -58,6 +58,9 @@ JOINED_MAX: Final = 64
 #: task immediately.
 _SETTINGS: Final = Settings(forwarding=False, requests_max=1 << 40, unapplied_max=1 << 40)
 
+#: A global is faster to read than a member of an enumeration.
+_LEADER: Final = Role.LEADER
+
 ReplicatedOutput: TypeAlias = Output | Answered
 
 
@@ -86,6 +89,8 @@ class ReplicatedStore:
         watches: The watches of this server's replica. The watches have separate timers that
             `next_timeout` does not include, so a driver that offers watches must handle those
             timers.
+        has_advanced: Set to True when entries are applied or a snapshot is restored, so that a
+            watch may be ready. The driver resets the value when it checks the watches.
     """
 
     def __init__(
@@ -112,6 +117,7 @@ class ReplicatedStore:
         )
         self.raft = self.machine.raft
         self.watches = Watches(self.replica.store)
+        self.has_advanced = False
         self._outputs: deque[ReplicatedOutput] = deque()
         # Start above all request numbers from before a restart, so that no response is matched to
         # an old request.
@@ -122,7 +128,7 @@ class ReplicatedStore:
         # The term of the last entry that was applied since startup.
         self._applied_term = 0
         self._expiry = ExpiryProposer(self.machine, self.replica, now)
-        # Whether the state may have changed since the last `_upkeep`.
+        # Whether the state may have changed since the expiry was last rescheduled.
         self._has_applied = True
         if self.raft.snapshot is not None:
             self._handle(self.machine.poll())  # `Restore`: an unreadable snapshot aborts startup
@@ -153,10 +159,11 @@ class ReplicatedStore:
 
     def next_timeout(self) -> float | None:
         """Return when `handle_timeout` is due, or None."""
-        due, own = self.machine.next_timeout(), self._expiry.due
+        # The state machine's own timers are for requests such as `submit`, which are not used here.
+        due, own = self.raft.next_timeout(), self._expiry.due
         if self._snapshots.is_writing and (snapshot := self._snapshots.due) is not None:
             own = snapshot if own is None else min(own, snapshot)
-        return due if own is None else own if due is None else min(due, own)
+        return due if own is None or (due is not None and due <= own) else own
 
     def handle_timeout(self, now: float) -> None:
         """Fire the timers that are due at `now`; a call before the deadline has no effect."""
@@ -295,7 +302,7 @@ class ReplicatedStore:
         directly is linearizable.
         """
         raft = self.raft
-        is_first = self._applied_term == raft.term and raft.role is Role.LEADER
+        is_first = self._applied_term == raft.term and raft.role is _LEADER
         return is_first and raft.configuration.all_voters == (raft.id,)
 
     # --- outputs
@@ -331,14 +338,15 @@ class ReplicatedStore:
         responses = [replica.apply(index, payload) for index, payload in entries.commands()]
         if replica.store is not store:  # an entry restored a snapshot
             self.watches.reset(replica.store)
-        self._has_applied, self._applied_term = True, entries.runs[-1][1]
+        self._has_applied = self.has_advanced = True
+        self._applied_term = entries.runs[-1][1]
         self.machine.finished(task, responses, self.machine.now)
 
     def _restore(self, task: Restore) -> None:
         self._snapshots.cancel(self.machine)
         self.replica.restore(bytes(task.snapshot.data))
         self.watches.reset(self.replica.store)
-        self._has_applied = True
+        self._has_applied = self.has_advanced = True
         self.machine.finished(task, None, self.machine.now)
 
     def _answer(self, number: int, answer: Answer) -> None:
@@ -352,7 +360,11 @@ class ReplicatedStore:
 
     def _upkeep(self) -> None:
         """Reschedule the expiry of keys and sessions, and continue any snapshot in progress."""
-        has_applied, self._has_applied = self._has_applied, False
-        self._expiry.look(self.machine.now, has_applied=has_applied)
+        raft, expiry = self.raft, self._expiry
+        if raft.role is not _LEADER:
+            expiry.due = None
+        elif self._has_applied or raft.term != expiry.rebased_term:
+            self._has_applied = False
+            expiry.reschedule(self.machine.now)
         if self._snapshots.is_writing:
             self._snapshots.resume(self.machine)

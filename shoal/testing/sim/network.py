@@ -113,8 +113,8 @@ class Network(Cluster):
         """
         machine = self.machines[source]
         known = machine.servers.get(message.to)
-        to = None if known is None else self.owner(known.name)
-        if to is None:
+        to = None if known is None else self._labels.get(known.name)
+        if to is None or to not in self.machines:
             return
         heartbeats = self._filters.get((source, to))
         if heartbeats is None or heartbeats.store is not machine.store:
