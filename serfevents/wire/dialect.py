@@ -11,9 +11,12 @@ The decoders accept more forms than the encoders write:
 - nil in place of 0, false or an empty value;
 - an array of integers from 0 to 255 in place of bytes.
 
-Unlike go-msgpack, decoders reject forms that no peer writes: a struct encoded as an array, a map in
-place of bytes or an array, an integer in place of a bool, and an unknown field that contains an
-invalid msgpack timestamp extension.
+Unlike go-msgpack, the decoders reject these forms, which no peer writes:
+
+- a struct encoded as an array;
+- a map where bytes or an array are expected;
+- an integer in place of a bool;
+- an unknown field that contains an invalid msgpack timestamp extension.
 
 Source: hashicorp/go-msgpack, with the options that Serf gives it.
 """

@@ -1,7 +1,7 @@
 """The classes that represent decoded Serf messages.
 
 This module defines the fields and type numbers; codec.py encodes them. Most classes are not frozen,
-because frozen instances are slower to create. Treat the instances as immutable, because the
+because frozen instances are slower to create. Treat the instances as immutable, because some
 decoders cache their results and may return the same instance for equal payloads.
 
 Source: serf/messages.go.
@@ -66,7 +66,7 @@ class JoinIntent:
 
 @define
 class LeaveIntent:
-    """A message that a member is about to leave, or that an operator forced it to leave.
+    """Announces that a member is about to leave, or that an operator has forced it to leave.
 
     Attributes:
         ltime: The intent's Lamport time, from the clock that orders join and leave intents.
@@ -129,7 +129,7 @@ class Query:
 
 @define
 class QueryResponse:
-    """A response to a query, or its acknowledgement.
+    """A response to a query, or an acknowledgement that the query was received.
 
     Attributes:
         ltime: The query's `ltime`.

@@ -11,7 +11,8 @@ Three fields are Shoal extensions, which Serf ignores:
   Lamport time.
 - `CC` preserves an event's coalesce flag.
 
-`LeavingMembers` and `StayingMembers` let two peers agree on the status of each listed member.
+Without `LeavingMembers` and `StayingMembers`, two peers could still disagree about a member's
+status after a push/pull.
 
 Source: serf/messages.go messagePushPull, serf/delegate.go LocalState.
 """
@@ -232,7 +233,7 @@ class _StateReader:
         return count
 
     def _peek(self) -> int:
-        """Return the first byte of the next value, without reading it."""
+        """Return the first byte of the next value, without advancing the read position."""
         at: int = self._unpacker.tell()
         if at >= len(self._data):
             raise DecodeError("malformed", "the push/pull state is truncated")

@@ -1,10 +1,12 @@
 """Sends store requests to the servers, and retries until a response arrives or time runs out.
 
-The client owns a Raft client session. A caller notices a leader change only as a delay. Retries are
-safe, because a command's serial number in the session prevents a second execution, and reads have
-no side effects. If a call is cancelled, its command may still be applied. A later command of this
-client prevents a late execution of the cancelled command, but only if all commands that preceded
-the cancelled command have already finished.
+The client owns a Raft client session. A leader change delays a call, and the call fails if its
+timeout expires first. Retries are safe, because a command's serial number in the session prevents a
+second execution, and reads have no side effects.
+
+If a call is cancelled, its command may still be applied. Once all earlier commands have finished,
+the client's next command acknowledges the cancelled command's serial number. After the servers have
+applied that acknowledgement, they reject the cancelled command.
 
 Source: Raft dissertation 6.3 (sessions).
 """
@@ -214,8 +216,8 @@ class StoreClient:
     def _release(self, session: Session, serial: int) -> None:
         """Mark the command with this serial number as finished in its session.
 
-        When all earlier commands have finished too, the session's next command prevents the
-        execution of a delayed copy of this command.
+        When all earlier commands have finished too, the session's next command acknowledges this
+        serial number. The servers then reject any delayed copy of this command.
         """
         session.answered(serial)
         self._room.set()
@@ -279,7 +281,7 @@ class StoreClient:
 
         Raises:
             NoAnswer: No response arrived in time.
-            StoreRefused: The response would be too large, or the read is malformed.
+            StoreRefused: The request is malformed, or the request or its response is too large.
         """
         self.check_size(request)
         until = self._until(timeout)
@@ -370,9 +372,10 @@ class StoreClient:
             return self._session
 
     async def _send(self, kind: RequestKind, data: bytes, until: float) -> tuple[Answer, bool]:
-        """Send a request, and retry until a server responds; raise `NoAnswer` at the deadline.
+        """Send a request repeatedly, until a response other than `Retry` arrives.
 
-        Return the response, and whether an earlier attempt may have been executed.
+        Return the response, and whether an earlier attempt may have been executed. Raise `NoAnswer`
+        at the deadline, or if the client is closed.
         """
         why, was_lost, server, since = "no server is known", False, "", inf
         # A request that is in flight at the deadline may still reach the server.
