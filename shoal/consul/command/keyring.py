@@ -25,7 +25,8 @@ def keyring(line: Line) -> int:
             else "One of -install, -list, -remove or -use is required"
         )
         raise CommandError(text, shows_usage=not actions)
-    options = {"relay-factor": line.get("relay-factor")} if line.has("relay-factor") else {}
+    factor = line.get("relay-factor", "0")  # the agent validates the value
+    options = {} if factor.lower() in {"0", "f", "false"} else {"relay-factor": factor}
     options |= {"local-only": "true"} if line.has("local-only") else {}
     if chosen:
         method, text = _ACTIONS[chosen[0]]

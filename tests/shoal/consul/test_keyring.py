@@ -113,3 +113,11 @@ def test_the_command_lists_the_keys_of_each_pool(
         "==> Removing gossip encryption key...\n"
     )
     assert "* test: Removing the primary key is not allowed\n" in err
+
+
+@pytest.mark.parametrize(("factor", "code"), [("0", 0), ("2", 0), ("false", 0), ("6", 1), ("x", 1)])
+def test_the_agent_validates_the_relay_factor_of_the_command(
+    start: Start, capsys: pytest.CaptureFixture[str], factor: str, code: int
+) -> None:
+    assert run(["keyring", f"-http-addr={start().url}", "-list", f"-relay-factor={factor}"]) == code
+    assert ("relay factor" in capsys.readouterr().err.lower()) == bool(code)
