@@ -129,3 +129,29 @@ def test_old_rules_are_translated_and_their_token_is_upgraded(acl: Acl, consul: 
     assert acl.names("token", token) == ["old"]
     code, _, error = acl.shell("acl", "token", "update", f"-id={token}", "-upgrade-legacy")
     assert (code, error) == (1, "Can't use -upgrade-legacy on a non-legacy token\n")
+
+
+@pytest.mark.parametrize(
+    ("command", "subject"),
+    [
+        ("policy create -name=p -rules=", "rules"),
+        ("policy create -name=p -from-token=", "-from-token"),
+        ("auth-method create -name=m -type=jwt -config=", "-config"),
+        (
+            (
+                "auth-method create -name=m -type=kubernetes -kubernetes-host=h "
+                "-kubernetes-service-account-jwt=j -kubernetes-ca-cert="
+            ),
+            "-kubernetes-ca-cert",
+        ),
+        ("translate-rules ", "rules"),
+        ("translate-rules -token-secret ", "the token"),
+    ],
+)
+def test_the_error_for_an_unreadable_file_names_the_expected_content(
+    acl: Acl, command: str, subject: str
+) -> None:
+    code, _, error = acl.shell("acl", *f"{command}@missing.file".split())
+
+    assert code == 1
+    assert error.startswith(f"Error loading {subject} from missing.file: ")

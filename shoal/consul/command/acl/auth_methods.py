@@ -61,12 +61,12 @@ def _method(line: Line, known: Record) -> Record:
     sent: Record = known | {"Name": line.get("name")} | _given(line, _METHOD)
     if "config" in line.values:
         try:
-            sent["Config"] = json.loads(read_value(line.get("config")))
+            sent["Config"] = json.loads(read_value(line.get("config"), "-config"))
         except ValueError as error:
             raise CommandError(f"Error parsing JSON for -config: {error}") from None
     given = _given(line, _CONFIG)
     if given:
-        values = {field: read_value(value) for field, value in given.items()}
+        values = {field: read_value(value, f"-{_CONFIG[field]}") for field, value in given.items()}
         sent["Config"] = {**sent.get("Config", {}), **values}
     return sent
 

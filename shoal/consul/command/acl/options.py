@@ -88,8 +88,12 @@ def merged(known: list[Record] | None, new: list[Record]) -> list[Record]:
     return [link for link in known or () if not is_new(link)] + new
 
 
-def read_value(value: str) -> str:
-    """Return the content of FILE for `@FILE`, standard input for `-`, and otherwise `value`."""
+def read_value(value: str, subject: str) -> str:
+    """Return the content of FILE for `@FILE`, standard input for `-`, and otherwise `value`.
+
+    Raises:
+        CommandError: The file cannot be read. The message refers to the content as `subject`.
+    """
     if value == "-":
         return sys.stdin.read()
     if not value.startswith("@"):
@@ -97,7 +101,7 @@ def read_value(value: str) -> str:
     try:
         return read_text_file(value[1:])
     except (OSError, ValueError) as error:
-        raise CommandError(f"Error loading rules from {value[1:]}: {error}") from None
+        raise CommandError(f"Error loading {subject} from {value[1:]}: {error}") from None
 
 
 def named(line: Line, kind: str, about: Record) -> Record:

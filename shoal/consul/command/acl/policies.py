@@ -16,10 +16,10 @@ def _policy(line: Line, known: Record) -> Record:
             raise CommandError("Cannot specify both -rules and -from-token")
         is_secret = line.has("token-secret")
         sent["Rules"] = rules_of_token(
-            line, read_value(line.get("from-token")), is_secret=is_secret
+            line, read_value(line.get("from-token"), "-from-token"), is_secret=is_secret
         )
     elif "rules" in line.values:
-        sent["Rules"] = read_value(line.get("rules"))
+        sent["Rules"] = read_value(line.get("rules"), "rules")
     if "valid-datacenter" in line.values:
         sent["Datacenters"] = line.values["valid-datacenter"]
     return sent

@@ -95,10 +95,11 @@ def rules_of_token(line: Line, id_: str, *, is_secret: bool) -> str:
 
 def translate_rules(line: Line) -> int:
     """Print legacy rules in the current syntax."""
-    given = read_value(line.one("TRANSLATE"))
+    argument = line.one("TRANSLATE")
     is_secret = line.has("token-secret")
     if is_secret or line.has("token-accessor"):
-        print(rules_of_token(line, given.strip(), is_secret=is_secret))
+        token = read_value(argument, "the token").strip()
+        print(rules_of_token(line, token, is_secret=is_secret))
     else:
-        print(translated(given))
+        print(translated(read_value(argument, "rules")))
     return 0
