@@ -97,13 +97,13 @@ class Runner:
             OSError: A file can't be written.
         """
         reported: frozenset[Lookup] = frozenset()
+        code = 0
         while True:
             version, known = self._snapshot()
             if self._is_stale:
                 self._is_stale = False
                 self._load_again()
             missing = frozenset[Lookup]()
-            code = 0
             for work in self._works:
                 rendered = work.template.render(known, os.environ)
                 work.used = rendered.used

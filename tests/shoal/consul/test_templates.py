@@ -196,3 +196,18 @@ def test_a_service_lookup_selects_instances_by_status(status: str, expected: lis
 def test_an_unknown_service_status_is_an_error(status: str) -> None:
     with pytest.raises(TemplateFault, match="unknown service status"):
         Template(f"{{{{ service('web', '{status}') }}}}", "t").render({}, {})
+
+
+@pytest.mark.slow
+def test_once_returns_the_exit_code_of_a_command_that_failed_in_an_earlier_pass(
+    consul: Server, tmp_path: Path
+) -> None:
+    put(consul, "/v1/kv/colour", b"red")
+    (tmp_path / "first.j2").write_text("needs no data")
+    (tmp_path / "second.j2").write_text("{{ key('colour') }}")
+    jobs = [
+        Job(tmp_path / "first.j2", tmp_path / "first", "exit 3"),
+        Job(tmp_path / "second.j2", tmp_path / "second", "true"),
+    ]
+
+    assert Runner(client(consul), jobs).run(once=True) == 3
