@@ -31,7 +31,7 @@ class Response:
         headers: Headers to send in addition to the headers that the server adds to every response.
         value: The body as a value, which is sent as JSON if `body` and `stream` are None.
         body: The body as bytes; b"" for an empty one.
-        kind: The `Content-Type` of `body`.
+        kind: The `Content-Type` of `body` or `stream`.
         stream: Yields the chunks of a streaming body.
     """
 

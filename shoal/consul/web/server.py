@@ -299,6 +299,7 @@ class HttpServer:
         is_pretty: bool,
     ) -> web.StreamResponse:
         if answer.stream is not None:
+            headers["Content-Type"] = answer.kind
             return await _stream(incoming, answer.status, headers, answer.stream)
         accepts_gzip = "gzip" in incoming.headers.get("Accept-Encoding", "")
         body, value = answer.body, answer.value

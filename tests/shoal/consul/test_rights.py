@@ -307,6 +307,7 @@ def test_the_log_stream_stops_when_its_token_is_deleted(consul: Server, ask: Ask
     reading = HTTPConnection(consul.host, consul.port, timeout=60)
     reading.request("GET", "/v1/agent/monitor", headers={"X-Consul-Token": secret})
     log = reading.getresponse()
+    assert log.headers["Content-Type"] == "text/plain; charset=utf-8"
     logger = logging.getLogger("shoal.consul.test")
     while not select.select([reading.sock], [], [], 0.05)[0]:
         logger.warning("public")
