@@ -277,14 +277,16 @@ def own_place(url: Url) -> str | None:
 def _announced(urls: Sequence[Url], addresses: Sequence[tuple[str, int]]) -> str:
     """Return the URLs as one comma-separated string, for a gossip tag.
 
-    Each URL with port 0 is replaced by a URL for the next bound address in `addresses`.
+    Each URL with port 0 is replaced by a URL with the same scheme and the next bound address in
+    `addresses`.
     """
     chosen = iter(addresses)
-    texts = [
-        url.text if url.port or url.path else f"http://{format_address(next(chosen, url.address))}"
-        for url in urls
-    ]
-    return ",".join(texts)
+
+    def resolve(url: Url) -> str:
+        scheme = "https" if url.is_encrypted else "http"
+        return f"{scheme}://{format_address(next(chosen, url.address))}"
+
+    return ",".join(url.text if url.port or url.path else resolve(url) for url in urls)
 
 
 def _http(

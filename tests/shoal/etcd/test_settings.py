@@ -13,7 +13,7 @@ from shoal.etcd.configuration.flags import (
     read_settings,
     unknown_variables,
 )
-from shoal.etcd.serving import own_place, second_port
+from shoal.etcd.serving import _announced, own_place, second_port
 from shoal.etcd.settings import Settings, make_settings, read_urls
 
 pytestmark = pytest.mark.real_time
@@ -210,3 +210,11 @@ def test_the_raft_port_is_predictable_unless_it_is_in_use() -> None:
             other.bind(("127.0.0.1", 3380))
             other.listen()
         assert second_port(found) == second_port(chosen) == 0
+
+
+def test_an_advertised_url_with_port_0_keeps_its_scheme() -> None:
+    urls = read_urls("advertise-client-urls", "https://127.0.0.1:0,http://127.0.0.1:0")
+
+    advertised = _announced(urls, [("127.0.0.1", 4001), ("127.0.0.1", 4002)])
+
+    assert advertised == "https://127.0.0.1:4001,http://127.0.0.1:4002"
