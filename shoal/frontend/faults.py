@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from functools import partial
+from math import inf
 from typing import Any, cast
 
 
@@ -19,7 +19,9 @@ class Faults:
     def __init__(self) -> None:
         self._delay = 0.0
         self._is_cut = False
-        self._waiting: deque[Callable[[], None]] = deque()
+        # The pending deliveries in their original order, each with its earliest delivery time.
+        self._waiting: deque[tuple[float, Callable[[], None]]] = deque()
+        self._timer: asyncio.TimerHandle | None = None
 
     def cut(self) -> None:
         """Queue all traffic in both directions instead of delivering it, until `heal` is called."""
@@ -32,23 +34,37 @@ class Faults:
     def heal(self) -> None:
         """Remove all faults, and deliver the data that was held back."""
         self._is_cut, self._delay = False, 0.0
-        while self._waiting:
-            self._waiting.popleft()()
+        self._deliver_until(inf)
 
-    def carry(self, deliver: Callable[[], None], *, is_late: bool = False) -> None:
-        """Call `deliver` as soon as the injected faults allow.
+    def carry(self, deliver: Callable[[], None]) -> None:
+        """Call `deliver` as soon as the injected faults allow, and after all earlier deliveries.
 
-        After `cut`, the call is queued until `heal`. After `slow`, the call is delayed, unless
-        `is_late` indicates that the delay has already elapsed. Without a fault, the call is
-        immediate.
+        After `cut`, the call is queued until `heal`. After `slow`, the call is delayed. If there is
+        no fault and no pending delivery, the call is immediate.
         """
-        if self._is_cut:
-            self._waiting.append(deliver)
-        elif self._delay and not is_late:
-            late = partial(self.carry, deliver, is_late=True)
-            asyncio.get_running_loop().call_later(self._delay, late)
+        if self._is_cut or self._delay or self._waiting:
+            self._waiting.append((asyncio.get_running_loop().time() + self._delay, deliver))
+            self._set_timer()
         else:
             deliver()
+
+    def _set_timer(self) -> None:
+        """Schedule the oldest pending delivery, unless a timer is set or the traffic is cut."""
+        if self._timer is None and self._waiting and not self._is_cut:
+            loop, due = asyncio.get_running_loop(), self._waiting[0][0]
+            self._timer = loop.call_at(due, lambda: self._deliver_until(max(due, loop.time())))
+
+    def _deliver_until(self, time: float) -> None:
+        """Run pending deliveries in order, stopping at the first that is due after `time`."""
+        try:
+            while self._waiting and not self._is_cut and self._waiting[0][0] <= time:
+                _, deliver = self._waiting.popleft()
+                deliver()
+        finally:  # an exception on one connection must not stall the other connections
+            if self._timer is not None:
+                self._timer.cancel()
+                self._timer = None
+            self._set_timer()
 
 
 class FaultyProtocol:
