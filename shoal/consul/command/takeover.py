@@ -37,8 +37,7 @@ def take_over(client: Client, records: Mapping[str, list[Record]]) -> Iterator[s
     """Import the records of a HashiCorp Consul snapshot; yield a summary line per record type.
 
     Raises:
-        RequestError: The agent rejects a record. The import can be retried, but a retry duplicates
-            prepared queries that have no name.
+        RequestError: The agent rejects a record. The import can be retried.
     """
     if records["tokens"] or len(records["policies"]) > 1:
         try:
@@ -119,14 +118,27 @@ def _put(client: Client, path: str, id_: str, body: Record) -> None:
     client.put(f"{path}/{id_}" if id_ else path, body)
 
 
-def _queries(client: Client, records: Sequence[Record]) -> int:
-    known = {each["Name"]: each["ID"] for each in client.get("/v1/query")}
-    for record in records:
+def _queries(client: Client, records: Sequence[Record]) -> str:
+    """Import prepared queries; return the counts for the summary line.
+
+    An unnamed query that is not a template is skipped, because such a query must be bound to a
+    session, and sessions are not imported.
+    """
+    known = {_query_key(each): each["ID"] for each in client.get("/v1/query")}
+    wanted = [record for record in records if record["Name"] or record["Template"]["Type"]]
+    for record in wanted:
         body = {name: record[name] for name in ("Name", "Token", "Service", "DNS", "Template")}
-        id_ = known.get(record["Name"], "") if record["Name"] else ""
+        id_ = known.get(_query_key(record))
         method, path = ("PUT", f"/v1/query/{id_}") if id_ else ("POST", "/v1/query")
         client.ask(method, path, json.dumps(body).encode())
-    return len(records)
+    skipped = len(records) - len(wanted)
+    note = f" ({skipped} unnamed queries bound to sessions skipped)" if skipped else ""
+    return f"{len(wanted)}{note}"
+
+
+def _query_key(query: Record) -> tuple[str, bool]:
+    """Return the unique key of a prepared query; templates have a separate namespace."""
+    return query["Name"].lower(), bool(query["Template"]["Type"])
 
 
 def _nodes(client: Client, records: Sequence[Record]) -> int:

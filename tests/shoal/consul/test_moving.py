@@ -16,6 +16,7 @@ from shoal.consul.agent import data_import
 from shoal.consul.agent.local import LocalState
 from shoal.consul.command.main import run
 from shoal.consul.rules.archives import pack, unpack
+from shoal.consul.rules.original_snapshots import read_records
 from shoal.consul.testing import Server, server
 from tests.shoal.consul.test_datacenters import ask
 
@@ -103,6 +104,36 @@ def test_a_restore_warns_about_records_that_are_not_imported(
         "Warning: config entries are not imported (1 in the snapshot)",
         "Warning: the autopilot setting MaxTrailingLogs is not imported (77 in the snapshot)",
     ]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("changes", "summary", "stored"),
+    [
+        ({"Name": "", "Session": APP}, "1 (1 unnamed queries bound to sessions skipped)", 1),
+        ({"Name": "", "Template": {"Type": "name_prefix_match"}}, "2", 2),
+        ({"Template": {"Type": "name_prefix_match"}}, "2", 2),
+    ],
+    ids=["unnamed query", "unnamed template", "template with the name of a query"],
+)
+def test_the_import_of_prepared_queries_can_be_repeated(
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    changes: dict[str, object],
+    summary: str,
+    stored: int,
+) -> None:
+    meta, state = unpack(SNAPSHOT.read_bytes())
+    (query,) = read_records(state)["queries"]
+    state += bytes([7]) + msgpack.packb(query | changes)
+    file = tmp_path / "old.snap"
+    file.write_bytes(pack(meta | {"Size": len(state)}, state))
+
+    with server() as consul:
+        for _ in range(2):
+            assert run(["snapshot", "restore", f"-http-addr={consul.url}", str(file)]) == 0
+            assert f"Imported queries: {summary}" in capsys.readouterr().out.splitlines()
+            assert len(ask(consul, "GET", "/v1/query")) == stored
 
 
 def saved(folder: Path, name: str, content: object) -> None:
