@@ -1,4 +1,4 @@
-"""The base class of the remote client's backends. A backend runs on the background thread."""
+"""The base class of the remote client's backends."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ class RemoteStore(Store):
     """A store that a `Client` opens and closes.
 
     Attributes:
-        engine: The background thread that runs requests, locks and other recipes; None while the
+        engine: The background thread that runs watches, locks and other recipes; None while the
             client is not running.
-        runs_inline: Whether `read` and `write` can run on the thread of a blocking caller, instead
-            of the background thread; see `shoal.remote.inline`.
+        runs_inline: Whether `read` and `write` can run on the caller's thread, instead of the
+            background thread. For blocking callers, see `shoal.remote.inline`.
         stopped: The error message for calls while the client is not running; "" while the client is
             running.
     """

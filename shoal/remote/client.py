@@ -35,7 +35,7 @@ _NODE_ONLY = frozenset(
 def missing_attribute(client: object, name: str) -> AttributeError:
     """Return the `AttributeError` for the missing attribute `name` of a client.
 
-    If only `Node` has that attribute, the message recommends `shoal.Node`.
+    If `name` is in `_NODE_ONLY`, the message recommends `shoal.Node`.
     """
     text = f"{type(client).__name__!r} object has no attribute {name!r}"
     if name in _NODE_ONLY:
@@ -62,7 +62,7 @@ class Client(CoordinationAPI, PublicObject):
 
     @property
     def name(self) -> str:
-        """The client's name, used in logs and as the client's default value when it campaigns."""
+        """The client's name, used in logs and as the default value to announce in an election."""
         return self._backend.name
 
     @property
@@ -78,7 +78,7 @@ class Client(CoordinationAPI, PublicObject):
         await self.stop()
 
     async def start(self) -> None:
-        """Connect to the store; use this method instead of an `async with` block.
+        """Connect to the store. An `async with` block calls this method automatically.
 
         Raises:
             Unreachable: No server responded, or the cluster has no store server. The message gives
@@ -157,9 +157,9 @@ def connect(
         name: The client's name; by default the host name and the process ID.
         timeout: Seconds after which a request fails.
         key: For `shoal://`: the cluster's encryption key.
-        tls: Three PEM files: the certificate authority, the client's certificate, and its private
-            key. For `etcds://`, you can pass only the CA file, or omit `tls` to trust gRPC's list
-            of public CAs. `shoal://` also accepts an `ssl.SSLContext`.
+        tls: Three PEM files: the CA certificate, the client's certificate, and the client's private
+            key. `shoal://` also accepts an `ssl.SSLContext`. `etcds://` also accepts the CA file
+            alone, and trusts gRPC's list of public CAs if `tls` is omitted.
         user: For etcd: the user's name. The URL may contain the credentials instead:
             `etcd://USER:PASSWORD@...`.
         password: For etcd: the user's password.

@@ -3,7 +3,7 @@
 | module | contents |
 |---|---|
 | store.py | `EtcdStore`: reads, writes and leases |
-| requests.py, results.py | `kvstore` commands to etcd requests, and etcd responses to results |
+| requests.py, results.py | conversion between `kvstore` objects and etcd's messages |
 | watches.py | all watches of a client, on one stream |
 | deletions.py | the recent deletions in a lock's wait queue |
 | endpoints.py | failover, authentication, and which requests may be retried |

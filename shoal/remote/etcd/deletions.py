@@ -1,8 +1,8 @@
 """The recent deletions in a lock's wait queue, received through one long-lived etcd watch.
 
 A separate watch for each wait would cost two requests on the watch stream and several reads. With
-this log of deletions, a contender for a lock that has created its key in the wait queue normally
-needs no further request to learn that it holds the lock.
+this log of deletions, a contender normally sends only the request that creates its key in the wait
+queue. The contender then learns from the log that it holds the lock.
 """
 
 from __future__ import annotations

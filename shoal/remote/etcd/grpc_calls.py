@@ -66,7 +66,7 @@ def _read_response(operations: tuple[Any, ...]) -> bytes:
 
 
 def _call_options(channel: Any) -> tuple[int | None, ...] | None:
-    """Return the arguments to pass after the deadline to grpcio's private `_channel.call`.
+    """Return the arguments that follow `deadline` in grpcio's private method `_channel.call`.
 
     The number of arguments depends on the installed version of `grpcio`.
 
@@ -133,7 +133,7 @@ class BlockingCaller:
 
 
 class _Call:
-    """A call of `AsyncCaller` whose caller is waiting.
+    """A gRPC call that `AsyncCaller` has queued or sent, and that has not returned yet.
 
     Attributes:
         deadline: The event loop time at which the call times out. The deadline is infinite while
@@ -176,12 +176,13 @@ class AsyncCaller:
     A call starts immediately if no other call is in flight. Otherwise the call is queued, and one
     callback sends the queued requests consecutively in the next event loop iteration. Each request
     is still a separate gRPC call. Sending a request wakes other threads, which often preempt this
-    thread, so less code between two requests saves CPU time on both the client and the server.
+    thread. Sending the requests in quick succession reduces these thread switches, and saves CPU
+    time on both the client and the server.
 
     One local timer enforces the timeouts of all calls, unless the class has fallen back to the
-    public API. The timer is cheaper than a gRPC deadline, which would add a header to each call,
-    and a timer on both the client and the server. When a call times out, this class cancels the
-    call, and gRPC notifies the server of the cancellation.
+    public API. This timer is cheaper than gRPC deadlines: with a deadline, each call needs an extra
+    header, a timer on the client and a timer on the server. When a call times out, this class
+    cancels the call, and gRPC notifies the server of the cancellation.
     """
 
     def __init__(self, channel: Any) -> None:

@@ -191,7 +191,7 @@ def refusal(command: object, error: RpcError) -> Refusal:  # noqa: PLR0911
     if "key not found" in text:
         return NotFound(next((each.key for each in puts if each.keep_value), ""))
     if "has been compacted" in text:
-        return Compacted(revision, revision + 1)  # etcd does not report the limit
+        return Compacted(revision, revision + 1)  # etcd omits the compaction revision
     if "future revision" in text:
         return Future(revision, revision - 1)
     if "key is not provided" in text:

@@ -92,7 +92,7 @@ class EtcdStore(RemoteStore):
     async def _monitor(self) -> None:
         """Periodically probe the current endpoint if it is idle, and cancel unused watches.
 
-        Without the probe, a watch would never detect an endpoint that has failed silently.
+        A watch alone cannot distinguish an unresponsive endpoint from keys that do not change.
         """
         while True:
             responses = self._endpoints.responses
@@ -206,7 +206,8 @@ class EtcdStore(RemoteStore):
         """Read a key range in pages, all at one revision; return the entries and the revision.
 
         If that revision is compacted during the read, the read restarts at the current revision,
-        unless the selection specifies a revision.
+        unless the selection specifies a revision. A selection that sets `max_bytes` or is not
+        sorted by key is read in a single request.
         """
         if selection.sort != "key" or selection.max_bytes is not None:
             return await super().select(selection, stale=stale)
@@ -288,7 +289,7 @@ class EtcdStore(RemoteStore):
         raise NoAnswer("the leader changed during every attempt to renew the lease", sent=True)
 
     async def lease_ttl(self, session: str) -> float | None:
-        """Return the TTL in seconds with which a lease was granted, or None if it has expired."""
+        """Return a lease's granted TTL in seconds, or None if the lease no longer exists."""
         request = pb.LeaseTimeToLiveRequest(ID=requests.lease_of(session))
         response = await self._checked(endpoints.TIME_TO_LIVE, request)
         return None if response.TTL < 0 else float(response.grantedTTL)
@@ -415,8 +416,8 @@ class EtcdStore(RemoteStore):
     ) -> int | None:
         """Wait for a change; see `Store.wait_for_change`.
 
-        If a watch starts at a past revision, etcd sends its events only every 100 ms. This delay
-        would slow down every handoff of a lock to the next waiter. A single key is therefore
+        If a watch starts at a past revision, etcd may delay the first events by up to 100 ms. This
+        delay would slow down the handoff of a lock to the next waiter. A single key is therefore
         watched from the current revision, and a separate read detects changes between the revision
         `after` and the start of the watch.
         """
