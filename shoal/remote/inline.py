@@ -1,8 +1,10 @@
-"""Runs a blocking API call's coroutine on the calling thread, to save four thread switches.
+"""Runs a coroutine on the calling thread, on behalf of the blocking API.
+
+Running the coroutine on the background I/O thread would cost four thread switches.
 
 The coroutine makes blocking calls while `is_inline()` is true. When the coroutine needs an event
-loop, for example after a failure, it awaits `move_to_loop()`. The background thread then runs the
-rest of the coroutine.
+loop, for example after a failure, it awaits `move_to_loop()`. The background I/O thread then runs
+the rest of the coroutine.
 """
 
 from __future__ import annotations

@@ -70,7 +70,7 @@ class ShoalServers(ShoalStore, RemoteStore):
         )
 
     async def _fetch(self, address: Address) -> tuple[dict[str, ServerInfo], list[Address]]:
-        """Query the member at `address`; return the store servers and live members' addresses."""
+        """Query a member; return the store's servers, and the addresses of the live members."""
         nodes = await list_remote_members(address, key=self._key, patience=min(self._timeout, 5.0))
         members = [decode_member(node) for node in nodes]
         return known_servers(members), [it.address for it in members if it.status is Status.ALIVE]

@@ -5,7 +5,7 @@ each to the others (see `routing`). The agent emits the remaining outputs (effec
 order. Its network and timer methods are the same as `Memberlist`'s, so any driver for `Memberlist`,
 including `memberlist.testing.Cluster`, can run a `SerfAgent`.
 
-Importing this module loads neither asyncio nor sockets nor threads.
+Importing this module does not load `asyncio` or `socket`, and starts no thread.
 
 Source: serf's serf.go, delegate.go, ping_delegate.go.
 """
@@ -191,7 +191,7 @@ class SerfAgent(Routing):
         }
 
     def dump(self) -> dict[str, Any]:
-        """Return the whole state as plain values, for a bug report. O(n)."""
+        """Return the state of `membership` and `events` as plain values, for a bug report. O(n)."""
         return {"membership": self.membership.dump(), "events": self.events.dump()}
 
     def check_invariants(self) -> None:
@@ -297,8 +297,10 @@ class SerfAgent(Routing):
         return number
 
     def leave(self, now: float) -> None:
-        """Leave the cluster and emit `Left`, after sending all queued events and queries."""
-        if self._advance(now):
+        """Start a graceful leave; a `Left` output reports its completion.
+
+        The member first gossips its queued events and queries, for a limited time.
+        """ if self._advance(now):
             self.events.leave(self._now)
             self._route()
 

@@ -66,7 +66,7 @@ class Commands:
         service.listeners.append(self._notify_streams)
 
     async def execute(self, client: Client, asked: Asked) -> None:
-        """Execute one request and respond; errors use Serf's wording if Serf has the same error."""
+        """Execute one request, and send the result or the error message to the client."""
         try:
             await self._execute(client, asked)
         except (SerfEventsError, MemberlistError, FileError, ValueError) as error:
@@ -306,7 +306,7 @@ class Commands:
 
 
 def explain(error: Exception) -> str:
-    """Return the message for an error, in Serf's wording if Serf has the same error."""
+    """Return an error's message, in Serf's wording for `PayloadTooLarge` and `UnknownQuery`."""
     match error:
         case PayloadTooLarge(what="user event", limit=limit):
             return f"user event exceeds configured limit of {limit} bytes before encoding"
@@ -335,7 +335,7 @@ def whole(text: str) -> TagExpression:
     """Compile the regular expression `text`, anchored with `^` and `$` as in Serf.
 
     Raises:
-        InvalidExpression: `text` is not a valid regular expression in Go's syntax.
+        InvalidExpression: `text` is not a valid regular expression in Go's syntax, or is too large.
     """
     return compile_expression(f"^{text}$")
 

@@ -44,8 +44,7 @@ class Filter:
 
     Attributes:
         kind: One of `KINDS`, or `*` to match every kind.
-        name: The name that a user event or query must have to match; an empty string matches every
-            name.
+        name: The required name of a user event or query; an empty string matches every name.
     """
 
     kind: str

@@ -109,10 +109,11 @@ class WatchStream:
     def subscribe(
         self, selection: tuple[bytes, bytes], after: int | None, *, only_deletions: bool = False
     ) -> Subscription:
-        """Watch a key range for changes after the revision `after` (None: the current one)."""
-        subscription = Subscription(selection, after or 0)
-        start = 0 if after is None else after + 1
-        create = pb.WatchCreateRequest(
+        """Watch a key range for changes after the revision `after`.
+
+        If `after` is None, the watch reports the changes after the current revision.
+        """ subscription = Subscription(selection, after or 0) start = 0 if after is None else after
+        + 1 create = pb.WatchCreateRequest(
             key=selection[0],
             range_end=selection[1],
             start_revision=start,
