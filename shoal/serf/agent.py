@@ -300,7 +300,8 @@ class SerfAgent(Routing):
         """Start a graceful leave; a `Left` output reports its completion.
 
         The member first gossips its queued events and queries, for a limited time.
-        """ if self._advance(now):
+        """
+        if self._advance(now):
             self.events.leave(self._now)
             self._route()
 

@@ -112,8 +112,10 @@ class WatchStream:
         """Watch a key range for changes after the revision `after`.
 
         If `after` is None, the watch reports the changes after the current revision.
-        """ subscription = Subscription(selection, after or 0) start = 0 if after is None else after
-        + 1 create = pb.WatchCreateRequest(
+        """
+        subscription = Subscription(selection, after or 0)
+        start = 0 if after is None else after + 1
+        create = pb.WatchCreateRequest(
             key=selection[0],
             range_end=selection[1],
             start_revision=start,
