@@ -21,9 +21,9 @@ or rejected with `SampleRejected`.
 
 The model has limits. Real networks violate the triangle inequality: for 79 % of the node pairs in
 the PlanetLab data set of measured round trip times, a path through a third node is faster than the
-direct path. A sample taken through a proxy measures only the time to the proxy. An estimate does
-not indicate whether a peer is reachable. `Client.interval_to` returns a confidence band for an
-estimate.
+direct path. If a proxy responds on behalf of a peer, the sample measures only the time to the
+proxy. An estimate does not indicate whether a peer is reachable. `Client.interval_to` returns a
+confidence band for an estimate.
 
 >>> from random import Random
 >>> from vivaldi import Client, Coordinate

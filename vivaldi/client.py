@@ -22,7 +22,8 @@ from vivaldi.steady_rule import SteadyRule, check_ranges
 BAND_FACTOR = 1.6
 """Scales the confidence band relative to the error estimate.
 
-The band ranges from estimate / r to estimate * r, where r is 1 + `BAND_FACTOR` * error.
+The band ranges from estimate / r to estimate * r, where r is 1 + `BAND_FACTOR` * error. Here, error
+is the root mean square of the two nodes' error estimates.
 
 With this factor, the band contains the true RTT for at least 80 % of the pairs in the PlanetLab
 data set.
@@ -120,7 +121,8 @@ class Client:
 
         Raises:
             InvalidCoordinate: `other` has a different `space` name or number of dimensions, or a
-                field that is out of range; see the exception's `reason`.
+                field that is not finite; see the exception's `reason`. The default profile also
+                rejects a field that is out of range.
             InvalidRtt: `rtt` is out of range or NaN.
 
         Complexity: O(dimensions).
@@ -160,7 +162,8 @@ class Client:
 
         Raises:
             InvalidCoordinate: `coordinate` has a different `space` name or number of dimensions, or
-                a field that is out of range.
+                a field that is not finite. The default profile also rejects a field that is out of
+                range.
         """
         check_coordinate(coordinate, "coordinate")
         self._check_own(coordinate, self._rule.check)

@@ -35,15 +35,16 @@ class Config:
             estimate. Serf: 1.5.
         error_step: The maximum weight of a sample in the moving average of the error (ce in the
             Vivaldi paper); 0 < ce <= 1. Serf: 0.25.
-        position_step: The maximum step towards a sample, as a fraction of the residual (measured
-            RTT minus estimated RTT). The Vivaldi paper calls this parameter cc; 0 < cc <= 1. Serf:
-            0.25.
+        position_step: The maximum distance by which one sample moves the coordinate, as a fraction
+            of the residual (measured RTT minus estimated RTT). The Vivaldi paper calls this
+            parameter cc; 0 < cc <= 1. Serf: 0.25.
         height_min: The minimum height of a coordinate (the latency of the node's access link), in
             seconds; from 0 to `rtt_max`. Serf: 10 microseconds.
         filter_window: The number of round trip times stored per peer; 0 to 1024, and 0 means no
             filter. Serf: 3.
-        filter_percentile: The percentile of a peer's stored round trip times that is used as the
-            sample; 0 <= percentile < 1. Serf: 0.5.
+        filter_percentile: An update uses this percentile of the peer's stored round trip times
+            instead of the latest measurement. The value is a fraction, at least 0 and below 1; 0.5
+            is the median. Serf: 0.5.
         rtt_max: The maximum round trip time in seconds, from a millisecond to a million seconds.
             Longer round trips are rejected. The default profile also rejects a peer's coordinate
             whose height or adjustment exceeds this value. Serf: 10.
@@ -57,12 +58,12 @@ class Config:
         averaging: Each update moves `Client.coordinate` towards `Client.working` by at least this
             fraction of the distance between them; 0 < averaging <= 1. Default profile only.
         centring: Each update subtracts up to this fraction of the peer's position from the local
-            position; 0 <= centring < 0.05. The subtraction keeps the centroid of all nodes at the
+            position; 0 <= centring < 0.05. The subtraction keeps the centroid of all nodes near the
             origin. The effective value is at most a twentieth of `position_step`. Default profile
             only.
         adjustment_window: The number of recent residuals (measured RTT minus unadjusted estimate)
-            that are averaged to compute `Coordinate.adjustment`; 0 to 1024, and 0 means no
-            adjustment. Serf profile only. Serf: 20.
+            to store; 0 to 1024, and 0 means no adjustment. `Coordinate.adjustment` is half the mean
+            of these residuals. Serf profile only. Serf: 20.
         gravity_rho: Each update pulls the coordinate towards the origin by (distance from the
             origin / `gravity_rho`) squared. `gravity_rho` is in seconds, and must be > 0. Serf
             profile only. Serf: 150.

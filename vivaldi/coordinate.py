@@ -1,7 +1,7 @@
 """A network coordinate: a node's position, its error estimate, and the distance formula.
 
-This module owns the distance formula, its confidence band, and the two encodings that Serf and
-Consul use. This module does not depend on the rules that update a coordinate.
+This module owns the distance formula, the confidence band of an estimate, and two encodings: Serf's
+ping payload and Consul's JSON. This module does not depend on the rules that update a coordinate.
 
 Source: serf/coordinate (fields, distance), serf's ping delegate (payload), Consul's HTTP API
 (field names in JSON); Lee et al. for the adjustment term, Vivaldi (2004) for the height.

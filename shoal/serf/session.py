@@ -5,10 +5,10 @@ client's event subscriptions (streams), its log subscription (monitor), and the 
 client may respond. The caller executes the requests that `next_request` returns, in order, and
 responds with each request's sequence number.
 
-A client may send arbitrary bytes. The session responds with an error wherever Serf does. In the
-cases where Serf disconnects the client, the session ends and `over` holds the reason. A session
-holds at most `REQUEST_SIZE_MAX` bytes of undecoded input and `PENDING_MAX` queries. The caller
-limits the number of streams to `STREAMS_MAX`.
+The client's input is untrusted. The session rejects a failed handshake, a failed authentication and
+an unknown command with Serf's error messages. In the cases where Serf disconnects the client, the
+session ends and `over` holds the reason. A session holds at most `REQUEST_SIZE_MAX` bytes of
+undecoded input and `PENDING_MAX` queries. The caller limits the number of streams to `STREAMS_MAX`.
 
 Source: serf's cmd/serf/command/agent/ipc.go; field order and messages match Serf 0.9.4.
 """

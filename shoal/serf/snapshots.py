@@ -1,4 +1,4 @@
-"""The snapshot file, from which an agent recovers after a restart, in Serf's own format.
+"""The Serf-format snapshot file from which an agent recovers its state after a restart.
 
 `serfevents` generates the file's lines and decides on the file operations. This module writes the
 lines and executes the operations in order. Writes are small and rare (normally at most one every
@@ -87,7 +87,7 @@ class SnapshotFile:
             self._timer = self._loop.call_later(FLUSH_INTERVAL, self._flush)
 
     def resume(self) -> None:
-        """Record that the member has rejoined after a leave, without a restart."""
+        """Resume writing records after a `Leave`; call this method before the member rejoins."""
         self._snapshot.resume()
 
     def close(self) -> None:
