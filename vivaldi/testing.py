@@ -168,7 +168,7 @@ class Stream:
 
 
 def _median_known(rtts: Sequence[float]) -> float:
-    """Return the median of the values in `rtts` that are not `nan`, or `nan` if all are."""
+    """Return the median of `rtts`, ignoring `nan` values; `nan` if no other value remains."""
     known = [rtt for rtt in rtts if not isnan(rtt)]
     return quantile(known, 0.5) if known else nan
 
@@ -299,11 +299,11 @@ CONTINENTS: tuple[tuple[str, float, float, float], ...] = (
 def internet(nodes: int, rng: Random) -> Matrix:
     """Return a latency model that imitates the internet, with nodes on five continents.
 
-    Nodes are scattered about 1,000 km around the middle of their continent. A round trip takes 1 ms
-    per 66 km of straight-line (chord) distance. That is the round trip time of light in a fibre
-    that is 1.5 times as long as the distance. The model adds both access links (log-normal, median
-    2 ms) and a detour of up to 30 %, chosen separately for each pair. Each node's label is the name
-    of its continent.
+    Nodes are normally distributed around the centre of their continent, with a standard deviation
+    of roughly 1,000 km. A round trip takes 1 ms per 66 km of straight-line (chord) distance. That
+    is the round trip time of light in a fibre that is 1.5 times as long as the distance. The model
+    lengthens each pair's route by a random detour of up to 30 %, and adds the latency of each
+    node's access link (log-normal, median 2 ms). Each node's label is the name of its continent.
     """
     places, access, labels = [], [], []
     weights = [share for *_, share in CONTINENTS]
@@ -400,7 +400,7 @@ class Simulation:
     def exchange(
         self, i: int, j: int, on_update: Callable[[int, Coordinate], None] | None = None
     ) -> None:
-        """Let node `i` measure the round trip time to node `j` and update its coordinate."""
+        """Measure the round trip time from node `i` to node `j`; update node `i`'s coordinate."""
         rtt = self.model.sample(i, j, self.turn, self.rng)
         if rtt is None:
             return
@@ -500,7 +500,10 @@ def centroid(coordinates: Sequence[Coordinate]) -> float:
 
 
 def coverage(clients: Sequence[Client], model: LatencyModel) -> float:
-    """Return the fraction of measured pairs whose true RTT is within `Client.interval_to`."""
+    """Return the fraction of measured pairs whose true RTT lies in the estimated interval.
+
+    `Client.interval_to` estimates the interval.
+    """
     hits = pairs = 0
     for i, client in enumerate(clients):
         for j in range(i + 1, len(clients)):

@@ -1,10 +1,12 @@
 """Arithmetic on position vectors (tuples of floats); all sums are computed from left to right.
 
-`math.dist`, `math.hypot` and `sum` round differently from one Python version to the next. These
-functions use only operations that IEEE 754 specifies exactly, so the same samples give
-bit-identical results on every platform. With `Config.serf()`, the results also equal Serf's. In the
-default profile's hot path, the loops are unrolled for the usual eight dimensions. Unrolling halves
-the time of an update (tests/benchmarks/bench_vivaldi.py).
+`math.dist`, `math.hypot` and `sum` round differently from one Python version to the next. The
+functions in this module use only operations that IEEE 754 specifies exactly, so the same samples
+give bit-identical results on every platform. With `Config.serf()`, the results also equal Serf's.
+
+
+In the functions that the default update rule calls most often, the loops are unrolled for the usual
+eight dimensions. Unrolling halves the time of an update (tests/benchmarks/bench_vivaldi.py).
 """
 
 from __future__ import annotations
