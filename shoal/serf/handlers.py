@@ -4,7 +4,8 @@ A script's environment variables contain the kind of event, the name and Lamport
 event or query, and the local member's name and tags. Standard input contains the affected members
 of a membership event (one per line), or the payload of a user event or query. For a query, the
 script's output (standard output and standard error) is sent as the response, unless the output is
-empty or the script exits with a non-zero status.
+empty or the script exits with a non-zero status. A response that exceeds
+`query_response_size_limit` is not sent, and a warning is logged.
 
 Source: serf's cmd/serf/command/agent/event_handler.go and invoke.go. The input was compared with
 the input that Serf 0.9.4 passes to scripts.
@@ -47,7 +48,8 @@ class Script:
 def parse_script(text: str) -> tuple[Script, ...]:
     """Parse an `-event-handler` value, and return one `Script` for each event filter in it.
 
-    The forms are `script`, `kind=script` and `kind,user:name=script`.
+    The value is `filters=script`, or just `script` to match all events. Commas separate the
+    filters. A filter is a kind of event (such as `member-join`), `user:name`, `query:name` or `*`.
 
     Raises:
         ValueError: The kind of event is unknown, or the script is missing.

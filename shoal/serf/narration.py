@@ -1,4 +1,4 @@
-"""Log lines for `SerfAgent` events, in Serf's wording if Serf logs the same event.
+"""Log lines for `SerfAgent` events; many of the lines follow Serf's wording.
 
 Source: the messages of serf's serf.go and memberlist's state.go, net.go.
 """

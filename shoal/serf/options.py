@@ -5,7 +5,7 @@ default, and its command-line flag, if any. Flags override files, and later file
 ones. However, lists are concatenated, and tags are merged.
 
 The following settings depend on services of the host and are not implemented, so they are rejected:
-multicast DNS discovery, network interfaces by name, syslog and statsd.
+multicast DNS discovery, network interfaces by name, syslog, statsd and statsite.
 
 Source: serf's cmd/serf/command/agent/command.go and config.go.
 """
@@ -57,7 +57,7 @@ MAY_BE_EMPTY = ("advertise", "join", "retry-join", "role", "snapshot", "tags-fil
 
 
 class OptionError(Exception):
-    """An error in the command line or a configuration file, in one line."""
+    """The command line or a configuration file is invalid; the message is a single line."""
 
 
 class HelpWanted(Exception):

@@ -18,9 +18,10 @@ from serfevents import DecodeError, decode_tags
 
 
 def refusal(tags: Mapping[str, str], others: Iterable[Node]) -> str | None:
-    """Return why a Consul gossip pool would reject the local member, or None if it would not.
+    """Return an error message if the local member's datacenter is wrong for the pool, else None.
 
-    The pool rejects a Consul client if any Consul server in the pool belongs to another datacenter.
+    A Consul gossip pool rejects a Consul client if any Consul server in the pool belongs to another
+    datacenter. Consul's other acceptance rules are not checked.
 
     Args:
         tags: The local member's tags. The check applies only if the tags identify a Consul client,

@@ -28,7 +28,7 @@ class Process:
         arguments: The command line.
 
     Raises:
-        OptionError: The command line is invalid.
+        OptionError: The command line or a configuration file is invalid.
     """
 
     def __init__(self, arguments: Sequence[str]) -> None:
@@ -102,6 +102,7 @@ class Process:
 
         Raises:
             CannotStart: No member has responded after the first attempt and `-retry-max` retries.
+                If `-retry-max` is 0 (the default), the number of retries is unlimited.
         """
         options, journal = self.options, self.journal
         seeds = list(filter(None, options.retry_join))

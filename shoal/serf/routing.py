@@ -96,7 +96,7 @@ class NotSent:
 
 @frozen
 class WrongPool:
-    """An event: this member aborted a join, because the Consul gossip pool would reject it.
+    """An event: a join was aborted, because the Consul gossip pool would reject this member.
 
     Attributes:
         reason: A message that explains the rejection; `shoal.serf.pool.refusal` has the rules.
@@ -270,9 +270,9 @@ class Routing:
             self._numbers[number] = theirs
 
     def _fits(self, others: list[Node]) -> bool:
-        """Return whether a Consul gossip pool with the members `others` would accept this member.
+        """Return whether this member passes the datacenter check against the members `others`.
 
-        If the pool would reject this member, also emit `WrongPool`.
+        `shoal.serf.pool.refusal` performs the check. If the check fails, also emit `WrongPool`.
         """
         reason = refusal(self.events.own.tags, others)
         if reason is not None:

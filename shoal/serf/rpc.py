@@ -68,7 +68,7 @@ class Client:
         return True
 
     def flush(self) -> None:
-        """Write the responses that the `Session` has encoded to the client's connection."""
+        """Take the encoded responses from the `Session`, and send them to the client."""
         data = self.session.take()
         if data and not self._writer.is_closing():
             self._writer.write(data)
@@ -105,7 +105,7 @@ class RpcServer:
         return host, port
 
     async def close(self) -> None:
-        """Disconnect all clients, after sending the data that is already buffered."""
+        """Stop listening, and close all client connections."""
         if self._server is None:
             return
         self._server.close()

@@ -1,6 +1,6 @@
-"""Runs a `SerfAgent` on an event loop, writes its snapshot, and awaits its outputs.
+"""Runs a `SerfAgent` on an event loop, handles its outputs, and writes its snapshot file.
 
-This module contains the code that the Serf agent and `shoal.Member` share.
+This module contains the code that the `shoal agent` command and `shoal.Member` share.
 """
 
 from __future__ import annotations

@@ -78,7 +78,7 @@ class Service(Running):
         """Read the tags, keyring and snapshot files, bind the sockets, and start the agent.
 
         Raises:
-            CannotStart: A file is invalid, or the address can't be bound.
+            CannotStart: A file or a setting is invalid, or the address can't be bound.
         """
         options = self.options
         try:
