@@ -31,7 +31,7 @@ class VivaldiError(Exception):
 
 
 class DecodeError(VivaldiError):
-    """The bytes or the mapping do not contain a valid coordinate."""
+    """A ping payload or a JSON mapping cannot be decoded as a coordinate or as saved state."""
 
 
 class SampleRejected(VivaldiError):
@@ -49,7 +49,7 @@ class SampleRejected(VivaldiError):
 
 
 class InvalidCoordinate(SampleRejected):
-    """A sample's coordinate, or a new local coordinate, is invalid."""
+    """A coordinate that was passed to `Client` or to `Peers.put` is invalid."""
 
 
 class InvalidRtt(SampleRejected, ValueError):

@@ -20,8 +20,8 @@ class LatencyFilters:
 
     Attributes:
         window: The number of samples stored per peer; >= 0, and 0 disables the filter.
-        percentile: The percentile of a peer's stored round trip times that `push` returns; 0 <=
-            percentile < 1, and 0.5 is the upper median.
+        percentile: Selects which of a peer's stored round trip times `push` returns. The value is
+            a fraction below 1: 0 selects the shortest time, and 0.5 selects the upper median.
         peers_max: The maximum number of peers; >= 1.
     """
 

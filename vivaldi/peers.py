@@ -63,8 +63,8 @@ class Peers:
                 value, so pass the datacenter with each new coordinate.
 
         Raises:
-            InvalidCoordinate: `coordinate` has another space or dimensions, is not finite, or has a
-                negative height.
+            InvalidCoordinate: The `space` or `dimensions` of `coordinate` differs from the table's,
+                a field is not finite, or the height is negative.
         """
         _check_name(peer)
         if coordinate is not None:
@@ -159,8 +159,9 @@ class Peers:
     def datacenters(self, origin: Coordinate, *, own: str | None = None) -> list[tuple[str, float]]:
         """Return the datacenters sorted by the median distance of their peers, as Consul does.
 
-        The upper median is used. Peers without a coordinate are ignored, and a datacenter in which
-        no peer has a coordinate comes last. Datacenters with equal distances are sorted by name.
+        The upper median is used. Peers without a coordinate are ignored, whereas Consul counts them
+        as infinitely distant. A datacenter in which no peer has a coordinate comes last.
+        Datacenters with equal distances are sorted by name.
 
         Args:
             origin: The coordinate from which distances are measured.

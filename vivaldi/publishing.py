@@ -1,7 +1,7 @@
 """Decide when a coordinate has changed enough to be published.
 
-To publish a coordinate means to store it in a service catalog, such as Consul's. Independently of
-publishing, peers receive the current `Client.coordinate` with each response.
+To publish a coordinate means to store it in a service catalog, such as Consul's. Publishing does
+not affect pings: each ping acknowledgement should still carry the current `Client.coordinate`.
 
 This module owns the coordinate that was last published and the rule that decides whether a change
 is significant. Publishing every update would put too much load on a cluster.
@@ -31,10 +31,9 @@ class Publisher:
     Args:
         share: The movement threshold as a fraction of the last published coordinate's distance from
             the origin (`Coordinate.norm`); > 0. Movement below the threshold is not published, so
-            an estimate that uses the published coordinate can be off by up to `share` times that
-            distance.
+            a larger `share` makes the published coordinate less accurate.
         distance_min: The distance in seconds that a coordinate must move before the movement is
-            published; >= 0. Consul's maintainers suggested 50 microseconds.
+            published; >= 0.
 
     Raises:
         ValueError: An argument is out of range.

@@ -33,7 +33,7 @@ FLOOR = 1e-6
 """The lower bound for two divisors: the RTT in seconds, and the sum of both nodes' errors."""
 
 NANOSECONDS_END = float(1 << 63)
-"""A distance of at least this many nanoseconds overflows a Go duration to `OVERFLOWN` (amd64)."""
+"""The number of nanoseconds at which a Go duration overflows; amd64 then gives `OVERFLOWN`."""
 
 OVERFLOWN = -9223372036.0 - 0.854775808
 """The most negative Go duration, in seconds."""
@@ -85,7 +85,7 @@ class SerfRule:
         return self.coordinate
 
     def check(self, other: Coordinate) -> None:
-        """Raise `InvalidCoordinate` unless every field is finite, which is all that Serf checks."""
+        """Raise `InvalidCoordinate` unless every field is finite; Serf has no range checks."""
         if not other.is_finite:
             raise InvalidCoordinate(Rejection.NOT_FINITE)
 
@@ -100,8 +100,8 @@ class SerfRule:
 
         This method is a copy of `_update_any` that is unrolled for eight dimensions; unusual
         samples fall back to `_update_any`. The unrolled code gives bit-identical results in half
-        the time. A multiple assignment has at most three expressions, because CPython would build a
-        tuple for more.
+        the time. The code assigns at most three expressions per statement, because CPython would
+        build a temporary tuple for four or more.
         """
         own = self.coordinate
         if len(other.vector) != 8:
@@ -183,7 +183,7 @@ class SerfRule:
         return self._apply_gravity(Coordinate(own.vector, error, adjustment, own.height, own.space))
 
     def _adjust(self, residual: float) -> float:
-        """Record `residual` (measured minus estimated RTT), and return the new adjustment.
+        """Record `residual` (measured RTT minus unadjusted estimate); return the new adjustment.
 
         The adjustment is half the mean of the last `Config.adjustment_window` residuals, in
         seconds.

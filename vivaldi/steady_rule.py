@@ -2,15 +2,15 @@
 
 Samples move a *working* coordinate, and peers receive a *smoothed* coordinate. A sample's
 *residual* is the difference between the measured and the estimated round trip time (RTT). The
-*typical* RTT is the moving average of this node's samples. The rule differs from Serf's rule and
-from the Vivaldi paper in the following ways; `python -m tests.benchmarks.vivaldi_figures` prints
-the measurements that justify them:
+*typical* RTT is the moving average of this node's samples. The command
+`python -m tests.benchmarks.vivaldi_figures` compares the accuracy of this rule and Serf's rule.
+This rule differs from Serf's rule in the following ways:
 
 1. Each step is weighted by the typical RTT divided by the sampled RTT, up to `NEAR_MAX`. The
    weighting reduces relative errors, and favours nearby peers, which are the peers that
    applications usually select.
 2. Vector and height move together, so that the estimate changes by exactly the spring force
-   (the vector-with-height norm of the paper, section 5.4).
+   (the height vectors of the Vivaldi paper, section 5.4).
 3. A sample gets little or no weight if its residual is many times larger than the local error
    estimate predicts. For this test, the residual is divided by the sum of the sampled and the
    typical RTT, because samples from nearby peers would otherwise get too little weight. A node
@@ -21,9 +21,9 @@ the measurements that justify them:
 5. The smoothed coordinate is a moving average of the working coordinate. The larger the error
    estimate, the faster the average follows the working coordinate, up to a limit that falls as the
    node collects samples.
-6. If rule 3 gives a sample more than half of the full weight, a small fraction of the peer's
-   position is subtracted from the local position. This *centring* keeps the centroid of all nodes
-   at the origin. There is no other pull towards the origin, because such a pull would shrink
+6. If the test in item 3 gives a sample more than half of the full weight, a small fraction of the
+   peer's position is subtracted from the local position. This *centring* keeps the centroid of all
+   nodes at the origin. There is no other pull towards the origin, because such a pull would shrink
    distances.
 
 Invariants: all fields are finite, errors are within [ERROR_MIN, error_max], heights are within
@@ -75,10 +75,10 @@ The relative residual is |sampled RTT - estimated RTT| / (sampled RTT + average 
 """
 
 DOUBT_ERROR_MIN = 0.15
-"""When a sample's weight is computed, the local error is raised to at least this value."""
+"""The outlier test (see `DOUBT_SCALE`) uses this value if the local error is smaller."""
 
 DOUBT_MIN = 0.3
-"""The minimum weight of a sample in the update of the local error, even for an outlier."""
+"""When the local error is updated, an outlier keeps at least this fraction of its weight."""
 
 LOST = 1.0
 """The local error estimate at or above which a node gives outliers full weight.
