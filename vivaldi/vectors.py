@@ -4,7 +4,6 @@
 functions in this module use only operations that IEEE 754 specifies exactly, so the same samples
 give bit-identical results on every platform. With `Config.serf()`, the results also equal Serf's.
 
-
 In the functions that the default update rule calls most often, the loops are unrolled for the usual
 eight dimensions. Unrolling halves the time of an update (tests/benchmarks/bench_vivaldi.py).
 """
