@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Final
 
 from kvstore.commands import Check, Delete, Get, Put, Range, Txn
 from kvstore.entry import Entry
@@ -23,6 +24,9 @@ from shoal.coordination.errors import NoAnswer, OutcomeUnknown, WatchLost
 from shoal.coordination.session import Session
 from shoal.coordination.store import Position, Store, expect, one_key
 from shoal.engine.public import PublicObject
+
+#: The prefix of all barrier keys in a store that supports hidden keys.
+BARRIERS: Final = "\0shoal/barrier/"
 
 
 class _Party(Ticket):
@@ -189,7 +193,7 @@ async def sweep_barriers(store: Store) -> None:
 
     The store must support hidden keys, which are keys that begin with a NUL character.
     """
-    entries, _ = await store.select(Range("\0shoal/barrier/", keys_only=True), stale=True)
+    entries, _ = await store.select(Range(BARRIERS, keys_only=True), stale=True)
     in_use = {entry.key.rpartition("/parties/")[0] for entry in entries}
     for entry in entries:
         root, _, last = entry.key.rpartition("/")

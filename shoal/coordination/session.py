@@ -31,6 +31,7 @@ from kvstore.commands import Command, Get, Operation, Txn
 from kvstore.results import GetOk, Result, TxnOk
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.engine.latch import Latch
+from shoal.engine.mailbox import resolve
 from shoal.errors import ShoalError
 
 #: The number of renewals per TTL. The session survives if one renewal succeeds within each TTL.
@@ -112,6 +113,9 @@ class Session:
         # While all users are waiting: the renewal task's extended timeout, and the earlier deadline
         # that applies as soon as a user becomes a holder.
         self._relaxed: tuple[asyncio.Timeout, float] | None = None
+        # While all users are waiting: the future that ends the renewal task's sleep, and the time
+        # at which the sleep ends if a user becomes a holder.
+        self._sleeping: tuple[asyncio.Future[None], float] | None = None
 
     @property
     def remaining(self) -> float:
@@ -144,7 +148,7 @@ class Session:
         if not await self._store.renew_session(self.id):
             self.lose("the session has expired or was closed")
             return False
-        if self.is_alive or self._users == self._waiters:  # an expired hold must stay expired
+        if self._users == self._waiters or self.is_alive:  # an expired hold must stay expired
             self._expiry, self._boot_expiry = sent[0] + self.ttl, sent[1] + self.ttl
         return True
 
@@ -190,8 +194,12 @@ class Session:
     def _tighten(self) -> None:
         """Restore the normal renewal deadline, because the session may now hold a lock.
 
-        The call removes the `extra` time from the timeout of a running `_run_until`.
+        The call removes the `extra` time from the timeout of a running `_run_until`, and
+        shortens a running `_sleep`.
         """
+        sleeping, self._sleeping = self._sleeping, None
+        if sleeping is not None:
+            self._loop.call_at(sleeping[1], resolve, sleeping[0])
         relaxed, self._relaxed = self._relaxed, None
         if relaxed is not None and not relaxed[0].expired():
             relaxed[0].reschedule(relaxed[1])
@@ -213,6 +221,19 @@ class Session:
             self._relaxed = None
         return True
 
+    async def _sleep(self, seconds: float, tightened: float) -> None:
+        """Sleep for `seconds`, or for at most `tightened` seconds if `_tighten` is called."""
+        now, woken = self._loop.time(), self._loop.create_future()
+        timer = self._loop.call_at(now + seconds, resolve, woken)
+        self._sleeping = woken, now + tightened
+        try:
+            await woken
+        except asyncio.CancelledError:
+            timer.cancel()
+            raise
+        finally:
+            self._sleeping = None
+
     async def _keep_alive(self) -> None:
         try:
             while not self.lost.is_set:
@@ -223,8 +244,11 @@ class Session:
                 pause = remaining - self.ttl * (1 - 1 / RENEWALS)
                 delay = self.ttl * (1 / WAITING_RENEWALS - 1 / RENEWALS) if all_wait else 0.0
                 if pause + delay > 0:
-                    sleep = asyncio.sleep(min(pause + delay + 0.001, CLOCK_INTERVAL))
-                    await (self._run_until(sleep, pause + 0.002, delay) if all_wait else sleep)
+                    seconds = min(pause + delay + 0.001, CLOCK_INTERVAL)
+                    if all_wait:
+                        await self._sleep(seconds, pause + 0.002)
+                    else:
+                        await asyncio.sleep(seconds)
                 elif not self._users:
                     return
                 elif not await self._run_until(self.renew(), remaining, grace):

@@ -15,7 +15,7 @@ import serfevents
 from kvstore.commands import Count
 from kvstore.results import CountOk
 from shoal.coordination.api import CoordinationAPI
-from shoal.coordination.barrier import sweep_barriers
+from shoal.coordination.barrier import BARRIERS, sweep_barriers
 from shoal.coordination.key_lock import sweep_lock_keys
 from shoal.engine import backend
 from shoal.engine.calls import Pending
@@ -220,7 +220,8 @@ class _NodeStore(ShoalStore):
                     finally:
                         engine.resume()
             return await engine.call(self._begin_read, request, kind)
-        return await self.run(super().send_read(request, kind, wait))
+        work = super().send_read(request, kind, wait)
+        return await (work if self._is_on_engine() else self._node._run(work))
 
     async def send_write(self, request: bytes) -> bytes:
         """Send an encoded command."""
@@ -228,13 +229,23 @@ class _NodeStore(ShoalStore):
             return await own.write(request)
         if (engine := self._serving()) is not None:
             return await engine.call(self._begin_write, request)
-        return await self.run(super().send_write(request))
+        if self._is_on_engine():
+            return await self._client().write(request)
+        return await self._node._run(super().send_write(request))
+
+    def _is_on_engine(self) -> bool:
+        """Return whether the node is running and the caller is on the background I/O thread."""
+        engine = self._node._engine
+        if engine is None or engine.is_forked:
+            return False
+        return engine.is_here and not self._core.has_ended
 
     def _serving(self) -> ThreadEngine | None:
         """Return the background I/O thread that runs the local server; None if there is none."""
         engine = self._node._engine
-        has_server = self._core.keeps_store and not self._core.has_ended
-        return engine if has_server and isinstance(engine, ThreadEngine) else None
+        if not isinstance(engine, ThreadEngine):
+            return None
+        return engine if self._core.keeps_store and not self._core.has_ended else None
 
     def _begin_read(self, request: bytes, kind: RequestKind) -> Pending[bytes]:
         return self._core.local_client.read(request, plain, kind)
@@ -295,7 +306,8 @@ class _NodeStore(ShoalStore):
             if index is None or index != swept:
                 with suppress(ShoalError):
                     is_complete = await sweep_lock_keys(self)
-                    await sweep_barriers(self)
+                    if store.replica.store.range(BARRIERS, limit=1).keys:
+                        await sweep_barriers(self)
                     swept = index if is_complete else None
 
 

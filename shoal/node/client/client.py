@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -55,7 +55,7 @@ PAUSE: Final = (0.01, 0.1)
 #: `TOLD_EVERY` seconds.
 TOLD_AFTER, TOLD_EVERY = 3.0, 30.0
 
-_BOOTSTRAPPING: Final = frozenset({Stage.NEW, Stage.PLEDGED})
+_BOOTSTRAPPING: Final = (Stage.NEW, Stage.PLEDGED)
 
 LOGGER = logging.getLogger("shoal.node")
 
@@ -303,7 +303,7 @@ class StoreClient:
         Raises:
             ConnectionError: The server may or may not have executed the request.
         """
-        server = self._choose(kind, "")
+        server = self._leader_tracker.choose(kind, "")
         if not server:
             raise Unsent("no server is known")
         try:
@@ -381,7 +381,7 @@ class StoreClient:
         # A request that is in flight at the deadline may still reach the server.
         with suppress(TimeoutError), self.clock.limit(until):
             while not self._over:
-                server = self._choose(kind, server)
+                server = self._leader_tracker.choose(kind, server)
                 began = self.clock.time()
                 try:
                     if server:
@@ -440,11 +440,7 @@ class StoreClient:
                 "%s: a call is waiting for the store: %s", self._name, self._explained(why)
             )
 
-    def _choose(self, kind: RequestKind, last: str) -> str:
-        """Return the server to contact; "" if none is known."""
-        return self._leader_tracker.choose(kind, last)
-
-    async def _attempt(self, server: str, kind: RequestKind, data: bytes) -> Answer:
+    def _attempt(self, server: str, kind: RequestKind, data: bytes) -> Awaitable[Answer]:
         """Send a request to a server once.
 
         Raises:
@@ -452,13 +448,17 @@ class StoreClient:
             ConnectionError: The request was sent, and may or may not have been executed.
         """
         if self._local is not None and server == self._local_id:
-            return await self._send_local(self._local, kind, data)
-        return await self._connections.send(server, self._servers().get(server), kind, data)
+            return self._send_local(self._local, kind, data)
+        return self._send_remote(server, kind, data)
+
+    def _send_remote(self, server: str, kind: RequestKind, data: bytes) -> Awaitable[Answer]:
+        """Send a request to a server in another process."""
+        return self._connections.send(server, self._servers().get(server), kind, data)
 
     async def _send_local(self, local: StoreServer, kind: RequestKind, data: bytes) -> Answer:
         """Send a request to the server in this process."""
         future: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
-        number = local.submit(kind, data, lambda answer: resolve(future, answer))
+        number = local.submit(kind, data, partial(resolve, future))
         self._pending_local.add(future)
         try:
             return await future
@@ -475,9 +475,9 @@ def data_of(answer: Answer) -> bytes:
     Raises:
         StoreRefused: The request was rejected, or the response was too large.
     """
+    if isinstance(answer, Done):  # several times faster than a class pattern
+        return answer.result
     match answer:
-        case Done(data):
-            return data
         case Oversized():
             raise OversizedResponse(
                 "the request was executed, but its response is too large: request less data"

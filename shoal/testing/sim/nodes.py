@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 from random import Random, SystemRandom
 from tempfile import gettempdir
@@ -270,7 +271,7 @@ class SimulatedNode(NodeCore, Simulated):
     @property
     def served(self) -> SimulatedService | None:
         """The service that handles store requests, or None."""
-        return cast("SimulatedService | None", self._service)
+        return self._service  # type: ignore[return-value]  # an instance of `service`
 
     def hear(self, output: object) -> None:
         """Handle an output of the state machine, and notify watches of committed changes."""
@@ -335,9 +336,7 @@ class SimulatedRequests(StoreClient):
             return NO_HISTORY.result
         return await super().read(*arguments, **options)
 
-    async def _attempt(self, server: str, kind: RequestKind, data: bytes) -> Answer:
-        if self._local is not None and server == self._local_id:
-            return await self._send_local(self._local, kind, data)
+    async def _send_remote(self, server: str, kind: RequestKind, data: bytes) -> Answer:
         known = self._servers().get(server)
         world = current().world
         to = None if known is None else world.network.owner(known.name)
@@ -346,7 +345,7 @@ class SimulatedRequests(StoreClient):
             raise Unsent("the server is not running")
         loop = world.loop
         answer: asyncio.Future[Answer] = loop.create_future()
-        request = world.request(self._name, to, kind, data, lambda found: resolve(answer, found))
+        request = world.request(self._name, to, kind, data, partial(resolve, answer))
 
         timer: asyncio.TimerHandle
 
