@@ -15,7 +15,7 @@ from typing import Final
 import time_machine
 
 from shoal.testing.patches.state import Running, replacing
-from shoal.testing.sim.process import HERE, Part
+from shoal.testing.sim.process import HERE
 from shoal.testing.sim.thread import current
 
 #: The value of `time.time()` at the start of a simulation: 2026-01-01 00:00 UTC.
@@ -37,8 +37,12 @@ def wall_clock() -> Iterator[None]:
         yield
 
 
-def _read(here: Part) -> float:
-    now: float = Running.world.loop.time()
+def _monotonic() -> float:
+    here = HERE.get()
+    assert here is not None
+    now: float = Running.world.network.now
+    if here.busy_until > now:  # noqa: PLR1730 - as `Loop.time`, but without a call
+        now = here.busy_until
     if now != here.looked_at:
         here.looked_at, here.looks = now, 0
     here.looks += 1
@@ -51,13 +55,7 @@ def _time_ns() -> int:
     here = HERE.get()
     if here is None:
         return time_machine.escape_hatch.time.time_ns()
-    return EPOCH * 10**9 + round((_read(here) + here.process.clock) * 1e9)
-
-
-def _monotonic() -> float:
-    here = HERE.get()
-    assert here is not None
-    return _read(here)
+    return EPOCH * 10**9 + round((_monotonic() + here.process.clock) * 1e9)
 
 
 def _monotonic_ns() -> int:

@@ -117,10 +117,10 @@ def _hash(value: object, /) -> int:
 
     Only explicit `hash()` calls in the program are affected, not the iteration order of sets.
     """
-    process, caller = program(), sys._getframe(1)  # noqa: SLF001 - there is no other way
+    caller = sys._getframe(1)  # noqa: SLF001 - there is no other way
     if (
-        process is None
-        or caller.f_code.co_name == "__hash__"  # sets and dicts compare it with the real hash
+        caller.f_code.co_name == "__hash__"  # sets and dicts compare it with the real hash
+        or (process := program()) is None
         or not is_program_file(caller.f_globals.get("__file__") or "")
     ):
         return _HASH(value)

@@ -48,7 +48,11 @@ def replacing(
     def dispatch(*args: Any, **options: Any) -> Any:
         return (fake if when() else original)(*args, **options)
 
-    return owner, name, update_wrapper(_Function(dispatch), original, updated=())
+    def dispatch_simulated(*args: Any, **options: Any) -> Any:  # saves a call per clock reading
+        return (original if HERE.get() is None else fake)(*args, **options)
+
+    function = _Function(dispatch_simulated if when is is_simulated else dispatch)
+    return owner, name, update_wrapper(function, original, updated=())
 
 
 def guard(owner: Any, name: str, what: str) -> Change:

@@ -12,7 +12,7 @@ from functools import cache
 from inspect import CO_VARARGS, CO_VARKEYWORDS, signature
 from math import inf
 from pathlib import Path
-from types import CodeType, FrameType, FunctionType
+from types import FrameType, FunctionType
 from typing import Any, Final
 
 from attrs import define, evolve
@@ -122,12 +122,15 @@ def _describe_result(outcome: object) -> str:
 
 
 @cache
-def _role(code: CodeType) -> str:
-    """Classify code as "program", "api" (a public method of Shoal) or "" (neither)."""
-    file, name = code.co_filename, code.co_name
+def _role(file: str, qualified: str) -> str:
+    """Classify a function as "program", "api" (a public method of Shoal) or "" (neither).
+
+    The arguments are the function's file and qualified name, because hashing a code object is slow.
+    """
+    owner, _, name = qualified.rpartition(".")
     if not file.startswith(_SHOAL):
         return "" if file.startswith(_PYTHON) or "-packages" in file else "program"
-    if file.startswith(_PLUMBING) or "<locals>" in code.co_qualname or "." not in code.co_qualname:
+    if file.startswith(_PLUMBING) or "<locals>" in owner or not owner:
         return ""
     return "api" if name in _SPECIAL or not (name.startswith("_") or name in _FORWARDING) else ""
 
@@ -140,10 +143,10 @@ def _walk() -> tuple[FrameType | None, str]:
     """
     frame: FrameType | None = sys._getframe(2)  # noqa: SLF001 - `inspect.stack` reads all sources
     method = None
-    while frame is not None and frame.f_code.co_name != "_run_once":
-        role = _role(frame.f_code)
+    while frame is not None and (code := frame.f_code).co_name != "_run_once":
+        role = _role(code.co_filename, code.co_qualname)
         if role == "program":
-            name = frame.f_code.co_filename.rpartition(os.sep)[2]
+            name = code.co_filename.rpartition(os.sep)[2]
             return method, f" at {name}:{frame.f_lineno}"
         if role == "api":
             method = frame
@@ -168,7 +171,8 @@ def record_origin(work: Coroutine[Any, Any, Any], context: Context) -> None:
     if not code.co_filename.startswith(_PLUMBING):
         frame, source = _walk()
         source = source or _ORIGIN.get()[1]
-        call = None if frame is None or _role(code) == "api" else _call_in(frame, source)
+        is_api = _role(code.co_filename, code.co_qualname) == "api"
+        call = None if frame is None or is_api else _call_in(frame, source)
         context.run(_ORIGIN.set, (call, source))
 
 

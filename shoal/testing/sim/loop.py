@@ -44,10 +44,57 @@ SHUTDOWN_TIMEOUT = 100.0
 #: `asyncio.sleep(0)`.
 TURNS, TURN = 1000, 0.01
 
+#: The coroutines of Shoal's frequent background tasks. These tasks only send requests to the store,
+#: so they run without a switch to their process.
+_HOUSEKEEPING = frozenset({"Session._keep_alive", "SessionPool._open", "_NodeStore._sweep"})
+
 
 def _is_step(handle: asyncio.Handle) -> bool:
     """Return whether a callback resumes a task."""
     return isinstance(getattr(handle._callback, "__self__", None), asyncio.Task)  # type: ignore[attr-defined]  # noqa: SLF001
+
+
+def _needs_process(handle: asyncio.Handle) -> bool:
+    """Return whether a callback of Shoal's I/O thread may use its process's modules or files."""
+    task = getattr(handle._callback, "__self__", None)  # type: ignore[attr-defined]  # noqa: SLF001
+    return (
+        isinstance(task, asyncio.Task)
+        and getattr(task.get_coro(), "__qualname__", "") not in _HOUSEKEEPING
+    )
+
+
+class Handle(asyncio.Handle):
+    """A handle that is quick to create, because it records no traceback for the debug mode."""
+
+    __slots__ = ()
+
+    def __init__(self, callback: Any, args: Any, loop: Loop, context: Context) -> None:
+        self._callback = callback
+        self._args = args
+        self._loop = loop
+        self._context = context
+        self._cancelled = False
+        self._repr = self._source_traceback = None
+
+
+class TimerHandle(asyncio.TimerHandle):
+    """A timer that is quick to create and to cancel, because it ignores the debug mode."""
+
+    __slots__ = ()
+
+    def __init__(self, when: float, callback: Any, args: Any, loop: Loop, context: Context) -> None:
+        self._when = when
+        self._callback = callback
+        self._args = args
+        self._loop = loop
+        self._context = context
+        self._cancelled = self._scheduled = False
+        self._repr = self._source_traceback = None
+
+    def cancel(self) -> None:
+        """Cancel the timer, and release the callback and its arguments."""
+        self._cancelled = True
+        self._callback = self._args = None  # type: ignore[assignment]
 
 
 class _Task(asyncio.Task[Any]):
@@ -115,6 +162,8 @@ class Loop(BaseSelectorEventLoop):
         self._sockets = sockets
         self._rng = rng
         self._ready: deque[asyncio.Handle]
+        self._closed: bool
+        self._debug: bool
         # (time, counter, timer): tuples compare much faster than timers.
         self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
         self._count = self._turns = 0
@@ -171,12 +220,22 @@ class Loop(BaseSelectorEventLoop):
             self.enter(process)
         return previous
 
+    def call_soon(  # type: ignore[override]
+        self, callback: Callable[..., object], *args: Any, context: Context | None = None
+    ) -> asyncio.Handle:
+        """Schedule a callback for the next iteration of the event loop."""
+        if self._closed or self._debug:  # asyncio checks the call
+            return super().call_soon(callback, *args, context=context)
+        if context is None:
+            context = copy_context()
+        handle = Handle(callback, args, self, context if HERE in context else self.adopt(context))
+        self._ready.append(handle)
+        return handle
+
     def _call_soon(
         self, callback: Callable[..., object], args: Any, context: Context | None
     ) -> asyncio.Handle:
-        if context is None or HERE not in context:
-            context = self.adopt(context)
-        handle = asyncio.Handle(callback, args, self, context)
+        handle = asyncio.Handle(callback, args, self, self.adopt(context))
         self._ready.append(handle)
         return handle
 
@@ -188,8 +247,13 @@ class Loop(BaseSelectorEventLoop):
         context: Context | None = None,
     ) -> asyncio.TimerHandle:
         """Schedule a callback; callbacks for the same time run in the order of scheduling."""
-        self._check_closed()  # type: ignore[attr-defined]
-        timer = asyncio.TimerHandle(when, callback, args, self, self.adopt(context))
+        if self._closed:
+            raise RuntimeError("Event loop is closed")
+        if context is None:
+            context = copy_context()
+        if HERE not in context:
+            context = self.adopt(context)
+        timer = TimerHandle(when, callback, args, self, context)
         self._count += 1
         heappush(self._timers, (when, self._count, timer))
         return timer
@@ -381,7 +445,7 @@ class Loop(BaseSelectorEventLoop):
         if (
             part is not None
             and part.process is not self._running
-            and (part is not part.process.engine or _is_step(handle))
+            and (part is not part.process.engine or _needs_process(handle))
         ):
             self.switch(part.process)
         self._context = context

@@ -74,7 +74,11 @@ class Trace:
 
     def add(self, event: Event) -> Event:
         """Record an event, whose time may be in the past, and return it."""
-        self.events.insert(bisect_right(self.events, event.at, key=lambda each: each.at), event)
+        events = self.events
+        if events and event.at < events[-1].at:
+            events.insert(bisect_right(events, event.at, key=lambda each: each.at), event)
+        else:
+            events.append(event)
         if event.kind is not Kind.CALL:
             position = bisect_right(self.story, event.at, key=lambda each: each[0])
             self.story.insert(position, (event.at, event.host, event.text))

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import copy_context
+from functools import partial
 from math import inf
 from pathlib import Path
 from random import Random
@@ -163,7 +164,11 @@ class World:
 
         `part` selects the application or Shoal's I/O thread; the default is the I/O thread.
         """
-        here, chosen = HERE.set(part or host.process.engine), CHOSEN.set(host)
+        part = part or host.process.engine
+        if HERE.get() is part and CHOSEN.get() is host:
+            function()
+            return
+        here, chosen = HERE.set(part), CHOSEN.set(host)
         try:
             function()
         finally:
@@ -173,7 +178,7 @@ class World:
     def _hear(self, name: str, output: object) -> None:
         member = self.members.get(name)
         if member is not None:
-            self.inside(member.host, lambda: member.core.hear(output))
+            self.inside(member.host, partial(member.core.hear, output))
 
     def _receive(self, name: str, what: tuple[str, str, Message]) -> None:
         member = self.members.get(name)
@@ -264,7 +269,7 @@ class World:
             # A write that was sent is executed even if its caller has since been cancelled.
             if request.is_alive() and (kind is RequestKind.WRITE or not request.is_over):
                 server = self.members[to]
-                self.inside(server.host, lambda: serve(server))
+                server.host.thread.run(serve, server)
 
         def serve(server: Member) -> None:
             service = server.core.served
@@ -281,7 +286,7 @@ class World:
             if kind is RequestKind.WRITE and self._loses_response(request, found):
                 request.is_broken = True  # a surviving connection would deliver the response later
                 return
-            self.network.carry(to, source, lambda: heard(found))
+            self.network.carry(to, source, partial(heard, found))
 
         def heard(found: Answer) -> None:
             if not request.is_over and request.is_alive():
