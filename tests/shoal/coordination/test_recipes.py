@@ -830,3 +830,22 @@ def test_another_thread_can_end_a_blocked_call(blocking, ends):
         assert lock.wait_lost()
         with pytest.raises(shoal.LockLost, match="stopped"):
             lock.release()
+
+
+@simulated
+async def test_a_session_is_renewed_sooner_if_its_waiter_becomes_a_holder(node):
+    async with client(node) as web:
+        holder = node.lock("job", ttl=600)
+        await holder.acquire()
+        renewals = record(web._backend, "renew_session")
+        waiter = await started(web.lock("job", ttl=2).acquire())
+        renewals.clear()
+        for _ in range(200):  # until the next renewal
+            await asyncio.sleep(0.01)
+            if renewals:
+                break
+        await asyncio.sleep(0.1)
+        await holder.release()
+        await waiter
+        await asyncio.sleep(0.5)  # a waiter's next renewal would be due 0.4 seconds later
+        assert len(renewals) == 2
