@@ -21,6 +21,7 @@ from weakref import ref
 
 from attrs import define
 
+from shoal.storage import directory_lock
 from shoal.testing.patches.clocks import sleep
 from shoal.testing.patches.state import Change, Running, replacing
 from shoal.testing.sim.calls import source_line
@@ -311,6 +312,9 @@ _FUNCTIONS: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
 CHANGES: Final = (
     *(replacing(*each, when=program) for each in _FUNCTIONS if hasattr(*each[:2])),
     replacing(os, "chdir", _chdir),
+    # `close_files` closes the lock file of a killed process. If the lock stayed registered, a later
+    # fork would redirect an unrelated descriptor with the same number to the null device.
+    replacing(directory_lock, "let_go_in_children", lambda _: None, when=program),
     *map(_renaming, ("rename", "replace")),
     *map(_reading, ("stat", "lstat", "access")),
     *(_reading(name, listing=True) for name in ("listdir", "scandir")),

@@ -14,6 +14,7 @@ import pytest
 import shoal
 from raft import Entries, HardState, Persist
 from shoal.disk import LogDirectory
+from shoal.storage import directory_lock
 from shoal.testing.sim.fault_plan import Fault
 from shoal.testing.sim.process import outside
 from tests.shoal.testing.support import simulate, story
@@ -123,6 +124,19 @@ def test_a_deletion_can_be_lost_after_an_earlier_power_cut():
     faults = [Fault(at, "power", "n1", 1) for at in (2, 5)]
     found = {simulate(program, *faults, seed=seed, seconds=7).printed[0] for seed in range(8)}
     assert found == {"True", "False"}
+
+
+@pytest.mark.slow
+def test_a_directory_lock_of_a_killed_process_does_not_affect_later_forks(monkeypatch):
+    registered = []
+    monkeypatch.setattr(directory_lock, "let_go_in_children", registered.append)
+
+    def write():
+        directory_lock.DirectoryLock(Path())
+        Path("state").write_text("written")
+
+    after("process", write)
+    assert registered == []
 
 
 @pytest.mark.slow
