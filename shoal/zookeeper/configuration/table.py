@@ -43,8 +43,8 @@ OFF: Final = frozenset({"", "false", "0", "-1"})
 _SUPPORTED: Final = {
     "dataDir": "The data directory. A relative path is resolved against the working directory.",
     "dataLogDir": (
-        "Only `shoal zookeeper import` reads this directory. The server writes its Raft log to "
-        "`dataDir`."
+        "The directory from which `shoal zookeeper import` reads ZooKeeper's transaction logs. The "
+        "server writes its Raft log to `dataDir`."
     ),
     "datadir.autocreate": "With `false`, the server does not start if `dataDir` is missing.",
     "db.autocreate": (
@@ -142,11 +142,11 @@ _SUPPORTED: Final = {
     ),
     "ssl.protocol ssl.enabledProtocols ssl.ciphersuites": (
         "The TLS versions and cipher suites that clients may negotiate. If `ssl.ciphersuites` is "
-        "set and omits a TLS 1.3 suite, TLS 1.3 is disabled."
+        "set, TLS 1.3 is enabled only if the list contains all three TLS 1.3 suites."
     ),
     "client.certReload": (
-        "With `true`, new client connections use a replaced key store or trust store without a "
-        "server restart."
+        "With `true`, the server reloads the key store and the trust store when their files "
+        "change. New client connections use the new certificates."
     ),
     "sslQuorum": (
         "With `true`, servers replicate the log over TLS 1.3, and both sides of a connection must "
