@@ -19,7 +19,7 @@ from shoal.etcd.web.calls import Caller, Exchange, Method
 #: The maximum number of snapshot bytes per message.
 SNAPSHOT_PART: Final = 64 << 10
 
-#: Seconds between two checks of whether the snapshot for `Defragment` has started.
+#: Seconds between two checks of whether the snapshot for `Defragment` has been encoded.
 PAUSE: Final = 0.05
 
 
@@ -77,7 +77,7 @@ class Maintenance:
         return b"\x08\x01" if self._backend.node.raft.leader else b"\x08\x02"
 
     async def defragment(self, message: bytes, caller: Caller) -> bytes:  # noqa: ARG002
-        """Request a Raft snapshot, and respond once the snapshot has started.
+        """Request a Raft snapshot, and respond once the snapshot has been encoded.
 
         The snapshot rewrites the state on disk, and omits the history that has been compacted.
         """
