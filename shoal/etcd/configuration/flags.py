@@ -8,6 +8,7 @@ empty value in the file, is treated as unset.
 from __future__ import annotations
 
 import re
+from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
@@ -109,20 +110,21 @@ def _variable(name: str) -> str:
 def _flags(arguments: Sequence[str]) -> dict[str, str]:
     """Parse flags in the syntax of Go's `flag` package; reject any argument that is not a flag."""
     flags: dict[str, str] = {}
-    words = iter(arguments)
-    for word in words:
+    words = deque(arguments)
+    while words:
+        word = words.popleft()
         if not word.startswith("-") or word in ("-", "--"):
             raise ConfigurationError(f"{word!r} is not a valid flag")
         name, has_value, value = word.lstrip("-").partition("=")
         name = _current(name)
         if not has_value:
-            if name in SETTINGS and SETTINGS[name].is_switch:
-                value = "true"
-            else:
-                following = next(words, None)
-                if following is None:
-                    raise ConfigurationError(f"flag needs an argument: -{name}")
-                value = following
+            if name in SETTINGS:
+                is_switch = SETTINGS[name].is_switch
+            else:  # an unknown flag must not consume the next flag as its value
+                is_switch = not words or re.match("--?[a-z]", words[0]) is not None
+            if not is_switch and not words:
+                raise ConfigurationError(f"flag needs an argument: -{name}")
+            value = "true" if is_switch else words.popleft()
         flags[name] = value
     return flags
 

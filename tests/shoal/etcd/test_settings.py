@@ -129,7 +129,13 @@ def test_unknown_environment_variables_are_reported() -> None:
 
 @pytest.mark.parametrize(
     "switch",
-    ["--experimental-initial-corrupt-check", "--pre-vote", "--experimental-enable-v2v3 /v2"],
+    [
+        "--experimental-initial-corrupt-check",
+        "--pre-vote",
+        "--experimental-enable-v2v3 /v2",
+        "--experimental-unknown",
+        "--experimental-unknown -1",
+    ],
 )
 def test_a_boolean_flag_takes_no_value_and_other_flags_take_the_next_word(switch: str) -> None:
     assert settings(f"{switch} --name n1").name == "n1"
