@@ -49,7 +49,7 @@ def test_the_value_of_a_key_that_only_locks_use_names_the_holder(tmp_path: Path)
 
 
 @pytest.mark.slow
-def test_waiting_for_a_lock_costs_no_writes_and_a_hand_over_only_its_own(tmp_path: Path) -> None:
+def test_a_waiter_writes_only_to_join_and_leave_the_queue(tmp_path: Path) -> None:
     waiters = 20
 
     async def story() -> None:
@@ -62,14 +62,17 @@ def test_waiting_for_a_lock_costs_no_writes_and_a_hand_over_only_its_own(tmp_pat
                     pass
 
             async with one.lock("job", ttl=60):
-                before = store.raft.commit_index
+                before, keys = store.raft.commit_index, store.replica.store.count("")
                 waiting = [asyncio.create_task(use()) for _ in range(waiters)]
+                while store.replica.store.count("") < keys + waiters:  # a queue key for each
+                    await one.get("job")
+                queued = store.raft.commit_index
                 for _ in range(2 * waiters):
                     await one.get("job")
-                assert store.raft.commit_index - before < 5
+                assert store.raft.commit_index - queued < 5
             await asyncio.gather(*waiting)
-            # A session, the lock, and the ends of both; a few more if somebody loses a turn.
-            assert store.raft.commit_index - before < 6 * waiters
+            # Each waiter joins the queue and releases the lock; some also lock the key themselves.
+            assert store.raft.commit_index - before < 4 * waiters
 
     play(story)
 
