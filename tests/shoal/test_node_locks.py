@@ -62,9 +62,9 @@ def test_a_waiter_writes_only_to_join_and_leave_the_queue(tmp_path: Path) -> Non
                     pass
 
             async with one.lock("job", ttl=60):
-                before, keys = store.raft.commit_index, store.replica.store.count("")
+                before = store.raft.commit_index
                 waiting = [asyncio.create_task(use()) for _ in range(waiters)]
-                while store.replica.store.count("") < keys + waiters:  # a queue key for each
+                while store.raft.commit_index <= before + waiters:  # a session, and a key for each
                     await one.get("job")
                 queued = store.raft.commit_index
                 for _ in range(2 * waiters):
