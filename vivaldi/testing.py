@@ -181,7 +181,8 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
             compressed with gzip). White space, commas, semicolons or tabs separate the numbers.
             Decimal commas, comments (`#`) and names in the first row and column are supported. A
             missing pair is -1, `nan`, `inf`, `NA` or an empty cell.
-        unit: The unit of the numbers, in seconds; the default means milliseconds.
+        unit: The factor that converts the numbers to seconds. Use 0.001 (the default) if the
+            numbers are milliseconds, and 1 if they are seconds.
         check_unit: Whether to reject a matrix whose values are all below 1, or whose median is
             above 3000. The check applies only if `unit` is 0.001.
 

@@ -29,7 +29,9 @@ Intent: TypeAlias = tuple[Callable[[Any], Output | None], Any]
 
 
 class Core:
-    """The shared state of a server. Names in parentheses are from figure 2 of the paper.
+    """The state that the components of one server, such as election and replication, share.
+
+    Names in parentheses are from figure 2 of the Raft paper.
 
     Attributes:
         id: This server's ID.

@@ -1,4 +1,7 @@
-"""Runs the tasks of a replicated state machine on the user's application object."""
+"""Calls the user's application to apply commands, run queries, and take or restore snapshots.
+
+Each such unit of work is a `Task`: an `Apply`, `Query`, `TakeSnapshot` or `Restore` object.
+"""
 
 from __future__ import annotations
 

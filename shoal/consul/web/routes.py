@@ -3,8 +3,12 @@
 The `route` decorator registers an endpoint:
 
     @route("GET", "/v1/catalog/nodes")
-    @route("GET", "/v1/catalog/node/")          the rest of the path is its argument
-    @route("GET", "/v1/query/*/execute")        the part that matches the star is its argument
+    @route("GET", "/v1/catalog/node/")
+    @route("GET", "/v1/query/*/execute")
+
+A route that ends with a slash also matches longer paths, and the endpoint receives the rest of the
+path in `request.rest`. If a route contains a star, the endpoint instead receives the path segment
+that matches the star.
 
 An endpoint must check a permission. `agent.read` and `agent.write` check the permission for each
 record, and `agent.access` returns the permissions for any other check. If no permission was

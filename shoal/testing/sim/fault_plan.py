@@ -341,10 +341,11 @@ def _answer(world: World, _: Host, seconds: float, __: Start) -> bool:
 
 
 def _response(world: World, _: Host, seconds: float, __: Start) -> bool:
-    """Arrange for the next program whose write is applied to be partitioned from the servers.
+    """Partition a program from the servers as soon as the store applies the program's write.
 
-    During the partition, the program can neither receive the response nor retry the write. Writes
-    to the simulated etcd do not trigger this fault.
+    The fault affects the next write from any program. During the partition, the program can
+    neither receive the response nor retry the write. Writes to the simulated etcd do not trigger
+    this fault.
     """
 
     def lose(client: str) -> None:
