@@ -8,7 +8,7 @@
 | deletions.py | the recent deletions in a lock's wait queue |
 | endpoints.py | failover, authentication, and which requests may be retried |
 | transport.py | the interface to the network |
-| dialer.py, grpc_channel.py, grpc_calls.py | the `grpcio` implementation of transport.py |
+| dialer.py, grpc_*.py | the `grpcio` implementation of transport.py |
 """
 
 from __future__ import annotations

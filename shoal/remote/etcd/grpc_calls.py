@@ -20,6 +20,7 @@ import grpc
 from shoal.remote.etcd.transport import Metadata, RpcError
 
 CHANNEL_CLOSED: Final = "the channel is closed"
+STREAM_ENDED: Final = "the server has closed the stream"
 _TIMED_OUT: Final = "Deadline Exceeded"
 _NO_MESSAGE: Final = "the response has no message"
 
@@ -41,7 +42,7 @@ def _make_error(code: str, details: str | None) -> RpcError:
     return RpcError(code, text)
 
 
-def _make_operations(request: bytes, metadata: Metadata) -> tuple[Any, ...]:
+def make_operations(request: bytes, metadata: Metadata) -> tuple[Any, ...]:
     """Return the batch of operations that makes one unary call."""
     core = grpc._cython.cygrpc  # noqa: SLF001
     return (
@@ -54,11 +55,17 @@ def _make_operations(request: bytes, metadata: Metadata) -> tuple[Any, ...]:
     )
 
 
-def _read_response(operations: tuple[Any, ...]) -> bytes:
+def status_error(status: Any) -> RpcError | None:
+    """Return the error of a completed status operation; None if the status is OK."""
+    code = status.code()
+    return _make_error(_CODES.get(code, "UNKNOWN"), status.details()) if code else None
+
+
+def read_response(operations: tuple[Any, ...]) -> bytes:
     """Return the response of a completed batch of operations, or raise `RpcError`."""
     message, status = operations[-2:]
-    if code := status.code():
-        raise _make_error(_CODES.get(code, "UNKNOWN"), status.details())
+    if error := status_error(status):
+        raise error
     response: bytes | None = message.message()
     if response is None:
         raise RpcError("INTERNAL", _NO_MESSAGE)
@@ -76,10 +83,10 @@ def _call_options(channel: Any) -> tuple[int | None, ...] | None:
         with suppress(AttributeError, TypeError):
             call = channel._channel.call(b"/", None, *options)  # noqa: SLF001 - is never sent
             call.cancel(CHANNEL_CLOSED)
-            operations = _make_operations(b"", ())
+            operations = make_operations(b"", ())
             grpc._cython.cygrpc.execute_batch(call, operations, None).close()  # noqa: SLF001
             with suppress(RpcError):
-                _read_response(operations)
+                read_response(operations)
             return options
     return None
 
@@ -89,11 +96,11 @@ def _run_batch(
 ) -> bytes:
     """Make a blocking unary call through grpcio's private Cython API; return the response."""
     flags = grpc._cython.cygrpc.PropagationConstants.GRPC_PROPAGATE_DEFAULTS  # noqa: SLF001
-    operations, deadline = _make_operations(request, metadata), time.time() + timeout
+    operations, deadline = make_operations(request, metadata), time.time() + timeout
     channel._channel.segregated_call(  # noqa: SLF001
         flags, path.encode(), None, deadline, metadata, None, ((operations, None),), None
     ).next_event()
-    return _read_response(operations)
+    return read_response(operations)
 
 
 @cache
@@ -199,7 +206,7 @@ class AsyncCaller:
         """Call a method; see `Channel.call`."""
         if self._options is None:
             return await self._call_public(path, request, metadata, timeout)
-        call = _Call(path, _make_operations(request, metadata), timeout)
+        call = _Call(path, make_operations(request, metadata), timeout)
         self._calls.add(call)
         try:
             await (self._prepare(call) if len(self._calls) == 1 else self._enqueue(call))
@@ -212,7 +219,7 @@ class AsyncCaller:
         finally:
             self._calls.remove(call)
         try:
-            return _read_response(call.operations)
+            return read_response(call.operations)
         except RpcError:
             if call.has_timed_out:
                 raise RpcError("DEADLINE_EXCEEDED", _TIMED_OUT) from None

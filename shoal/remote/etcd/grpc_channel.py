@@ -19,7 +19,14 @@ import grpc
 from memberlist.node import Address
 from shoal.engine.mailbox import resolve
 from shoal.net.addresses import format_address
-from shoal.remote.etcd.grpc_calls import CHANNEL_CLOSED, AsyncCaller, BlockingCaller, convert_error
+from shoal.remote.etcd.grpc_calls import (
+    CHANNEL_CLOSED,
+    STREAM_ENDED,
+    AsyncCaller,
+    BlockingCaller,
+    convert_error,
+)
+from shoal.remote.etcd.grpc_managed import ManagedCalls, ManagedStream
 from shoal.remote.etcd.transport import Metadata, RpcError, Stream
 from shoal.remote.inline import is_inline
 
@@ -27,7 +34,7 @@ from shoal.remote.inline import is_inline
 #: to 1,000 revisions. Range reads are paginated, so their responses stay small.
 RESPONSE_MAX: Final = 2**31 - 1
 
-#: The maximum number of stream messages queued for the event loop.
+#: The maximum number of messages that a `_Stream` queues for the event loop.
 BACKLOG: Final = 64
 
 _OPTIONS: Final = (
@@ -61,6 +68,7 @@ class GrpcChannel:
         self._channel = self._open(grpc)
         self._methods: dict[str, Any] = {}
         self._blocking = BlockingCaller(self._channel)
+        self._managed = ManagedCalls(self._channel)
         self._main: AsyncCaller | None = None
         self._is_closed = False
 
@@ -86,6 +94,8 @@ class GrpcChannel:
             self._main = AsyncCaller(self._open(grpc.aio))
         if (main := self._main) is not None and main.loop is loop:
             return main.call(path, request, metadata, timeout)
+        if self._managed.is_supported:
+            return self._managed.call(path, request, metadata, timeout)
         return self._call_threaded(path, request, metadata, timeout)
 
     async def _call_threaded(
@@ -120,6 +130,8 @@ class GrpcChannel:
         self, path: str, metadata: Metadata, receive: Callable[[bytes | RpcError], None]
     ) -> Stream:
         """Open a stream; see `Channel.stream`."""
+        if self._managed.is_supported:
+            return ManagedStream(self._managed, path, metadata, receive)
         return _Stream(self._channel.stream_stream(path), metadata, receive)
 
     def close(self) -> None:
@@ -133,7 +145,7 @@ class GrpcChannel:
 
 
 class _Stream:
-    """A stream whose responses are read by a dedicated thread."""
+    """A stream of the public API, whose responses are read by a dedicated thread."""
 
     def __init__(
         self, method: Any, metadata: Metadata, receive: Callable[[bytes | RpcError], None]
@@ -154,7 +166,7 @@ class _Stream:
         self._room.release(BACKLOG)
 
     def _read(self) -> None:
-        end = RpcError("UNAVAILABLE", "the server has closed the stream")
+        end = RpcError("UNAVAILABLE", STREAM_ENDED)
         with suppress(RuntimeError):  # the loop is closed
             try:
                 for message in self._call:

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from shoal.remote.etcd import grpc_calls
+from shoal.remote.etcd import grpc_calls, grpc_managed
 from shoal.remote.etcd.grpc_channel import GrpcChannel
 from shoal.remote.etcd.transport import RpcError
 from shoal.remote.inline import run_inline
@@ -33,7 +33,17 @@ def server():
             ended.wait(30)
         return request + dict(context.invocation_metadata()).get("token", "").encode()
 
-    methods = {"Call": grpc.unary_unary_rpc_method_handler(respond)}
+    def echo(messages, context):
+        context.add_callback(ended.set)
+        for message in messages:
+            if message == b"end":
+                return
+            yield respond(message, context)
+
+    methods = {
+        "Call": grpc.unary_unary_rpc_method_handler(respond),
+        "Echo": grpc.stream_stream_rpc_method_handler(echo),
+    }
     with ThreadPoolExecutor(2) as pool:
         server = grpc.server(pool, [grpc.method_handlers_generic_handler("Test", methods)])
         address = "127.0.0.1", server.add_insecure_port("127.0.0.1:0")
@@ -48,6 +58,7 @@ def _interface(request, monkeypatch):
     if request.param == "public":
         monkeypatch.setattr(grpc_calls, "_call_options", lambda _: None)
         monkeypatch.setattr(grpc_calls, "_can_run_batch", lambda: False)
+        monkeypatch.setattr(grpc_managed, "_PARAMETERS", ("another", "interface"))
 
 
 async def call_async(channel, request, metadata=(), timeout=30):
@@ -56,6 +67,10 @@ async def call_async(channel, request, metadata=(), timeout=30):
 
 async def call_blocking(*arguments, **options):
     return await asyncio.to_thread(run_inline, call_async(*arguments, **options), None)
+
+
+async def call_on_other_loop(*arguments, **options):
+    return await asyncio.to_thread(asyncio.run, call_async(*arguments, **options))
 
 
 async def failure(work):
@@ -71,11 +86,14 @@ def test_the_installed_release_has_the_cython_interface_and_an_unknown_one_is_de
 
     asyncio.run(main())
     assert grpc_calls._can_run_batch()
+    with grpc.insecure_channel("127.0.0.1:1") as channel:
+        assert grpc_managed.ManagedCalls(channel).is_supported
+    assert not grpc_managed.ManagedCalls(SimpleNamespace(unary_unary=str)).is_supported
     assert grpc_calls._call_options(SimpleNamespace(_channel=object())) is None
 
 
 @pytest.mark.usefixtures("_interface")
-@pytest.mark.parametrize("call", [call_async, call_blocking])
+@pytest.mark.parametrize("call", [call_async, call_blocking, call_on_other_loop])
 def test_responses_errors_and_timeouts(server, call):
     async def main():
         channel, unreachable = GrpcChannel(server.address, None), GrpcChannel(free_address(), None)
@@ -95,7 +113,7 @@ def test_responses_errors_and_timeouts(server, call):
 
 
 @pytest.mark.usefixtures("_interface")
-@pytest.mark.parametrize("call", [call_async, call_blocking])
+@pytest.mark.parametrize("call", [call_async, call_blocking, call_on_other_loop])
 def test_closing_the_channel_fails_a_call_in_flight(server, call):
     async def main():
         channel = GrpcChannel(server.address, None)
@@ -109,7 +127,8 @@ def test_closing_the_channel_fails_a_call_in_flight(server, call):
 
 
 @pytest.mark.usefixtures("_interface")
-def test_cancelling_the_task_cancels_the_call_at_the_server(server):
+@pytest.mark.parametrize("is_main_thread", [True, False])
+def test_cancelling_the_task_cancels_the_call_at_the_server(server, is_main_thread):
     async def main():
         channel = GrpcChannel(server.address, None)
         task = asyncio.create_task(call_async(channel, b"hang"))
@@ -119,7 +138,7 @@ def test_cancelling_the_task_cancels_the_call_at_the_server(server):
         assert task.cancelled()
         channel.close()
 
-    asyncio.run(main())
+    asyncio.run(main() if is_main_thread else asyncio.to_thread(asyncio.run, main()))
 
 
 @pytest.mark.usefixtures("_interface")
@@ -230,3 +249,65 @@ def test_a_call_that_is_cancelled_after_leaving_the_queue_ends_on_both_sides(ser
 
     # A pending future would keep grpcio's poller running after the event loop has been closed.
     assert asyncio.run(main()).cancelled()
+
+
+def open_stream(channel, metadata=()):
+    received = asyncio.Queue()
+    stream = channel.stream("/Test/Echo", metadata, received.put_nowait)
+    return stream, lambda: asyncio.wait_for(received.get(), 20)
+
+
+@pytest.mark.usefixtures("_interface")
+@pytest.mark.parametrize(("last", "code"), [(b"end", "UNAVAILABLE"), (b"reject", "NOT_FOUND")])
+def test_a_stream_delivers_its_messages_in_order_and_then_its_end(server, last, code):
+    messages = [b"%d" % number for number in range(200)]
+
+    async def main():
+        channel = GrpcChannel(server.address, None)
+        stream, receive = open_stream(channel, (("token", "!"),))
+        for message in messages:
+            stream.send(message)
+        assert [await receive() for _ in messages] == [each + b"!" for each in messages]
+        stream.send(last)
+        assert (await receive()).code == code
+        stream.send(b"ignored")
+        stream.close()
+        channel.close()
+
+    asyncio.run(main())
+
+
+@pytest.mark.usefixtures("_interface")
+@pytest.mark.parametrize("closed", ["stream", "channel"])
+def test_closing_ends_a_stream_on_both_sides_and_leaves_no_thread(server, closed):
+    async def main():
+        channel, before = GrpcChannel(server.address, None), set(threading.enumerate())
+        stream, receive = open_stream(channel)
+        started = set(threading.enumerate()) - before
+        threads = [each for each in started if "Executor" not in each.name]  # not the server's
+        stream.send(b"a")
+        assert await receive() == b"a"
+        (stream if closed == "stream" else channel).close()
+        assert (await receive()).code == "CANCELLED"
+        assert await asyncio.to_thread(server.ended.wait, 20)
+        stream.close()
+        for thread in threads:
+            await asyncio.to_thread(thread.join, 5)
+        assert threads
+        assert not [each for each in threads if each.is_alive()]
+        channel.close()
+
+    asyncio.run(main())
+
+
+@pytest.mark.usefixtures("_interface")
+def test_a_stream_to_an_unreachable_endpoint_reports_the_failure():
+    async def main():
+        channel = GrpcChannel(free_address(), None)
+        stream, receive = open_stream(channel)
+        stream.send(b"a")
+        assert (await receive()).code == "UNAVAILABLE"
+        stream.close()
+        channel.close()
+
+    asyncio.run(main())
