@@ -209,7 +209,8 @@ def check_rotation(rotation: bytes | Rotation) -> Rotation:
     if isinstance(rotation, bytes):
         rotation = Rotation(rotation)
     if not isinstance(rotation, Rotation):
-        raise TypeError(f"rotation must be a key or a Rotation, not {type(rotation).__name__}")
+        kind = type(rotation).__name__
+        raise TypeError(f"rotation must be an encryption key (bytes) or a Rotation, not {kind}")
     if rotation.stage is Stage.DONE:
         raise ValueError("this key rotation is already complete and cannot be resumed")
     for key in (rotation.key, *rotation.old_keys):

@@ -315,7 +315,7 @@ def test_only_aes_keys_are_rotated(wrong: bytes | Rotation) -> None:
 
 
 def test_only_keys_and_rotations_are_rotated() -> None:
-    with pytest.raises(TypeError, match="a key or a Rotation"):
+    with pytest.raises(TypeError, match=r"key \(bytes\) or a Rotation"):
         check_rotation("text")  # type: ignore[arg-type]
     with pytest.raises(ValueError, match="complete"):
         check_rotation(Rotation(NEW, Stage.DONE))
