@@ -18,11 +18,11 @@ SECONDS = 60
 BUDGET = {
     (raft.Raft, "propose"): 6.0,
     (raft.Raft, "read"): 1.6,
-    (raft.Raft, "receive"): 53,
+    (raft.Raft, "receive"): 38,
     (Store, "query"): 2.3,
-    (Watches, "ready"): 17,
-    (Loop, "_step"): 66,
-    (Cluster, "_enter"): 11,
+    (Watches, "ready"): 15,
+    (Loop, "_step"): 47,
+    (Cluster, "_enter"): 3,
 }
 
 
