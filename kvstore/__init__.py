@@ -1,12 +1,12 @@
 """A replicated, ordered key-value tree with revisions, watches, sessions and transactions.
 
-`Store` is a deterministic state machine for a replicated log. It has no network, clock, disk,
-outputs or timers. Its contract:
+`Store` is a deterministic state machine for a replicated log. The store performs no I/O, and has no
+clock or timers. The store follows this contract:
 
-1. `apply` is the only method that changes the state, apart from `skip_to` and `continuation`, which
-   serve to restore a store. Given the same initial configuration, the same commands with the same
-   indexes, times and actors produce the same results, changes, digests and snapshots, byte for
-   byte, on every replica.
+1. In normal operation, only `apply` changes the state. `skip_to` and `continuation` also change the
+   state, and are used to restore a store. If replicas start with the same configuration and make
+   the same calls to `apply`, their results, changes, digests and snapshots are identical, byte for
+   byte.
 2. Every command from a log produces a result. A command that fails changes no data and returns a
    refusal, a value that describes the cause. An exception indicates a bug in the calling program.
    For example, `apply` raises if it is called without a log index and a field of the command has
@@ -20,8 +20,8 @@ outputs or timers. Its contract:
    command.
 5. Reads have no side effects. `query` enforces the permissions of an actor (the accessor ID of
    the caller's ACL token). The other read methods bypass access control.
-6. Every configurable limit that can change the effect of a command is in `Config`, which is part of
-   the replicated state.
+6. `Config` and the quotas are part of the replicated state, because their limits can change the
+   effect of a command.
 
 `Watches` is a separate state machine, local to one replica. Pass the return value of each `apply`
 to `Watches.publish`, poll the watches, and call `Watches.handle_timeout` at the time that

@@ -101,7 +101,7 @@ _Grant: TypeAlias = tuple[int, Rule, str]
 def _rank(level: int) -> int:
     """Return the precedence of an access level when several rules have the same label.
 
-    The rule with the greatest number wins. The ascending order is read, list, write, deny.
+    A greater result means a higher precedence. The ascending order is read, list, write, deny.
     """
     return level or len(_LEVELS)
 
@@ -143,9 +143,8 @@ class _Table:
 
         `end` is exclusive, and None means no upper bound.
 
-        The result is a rule that applies to part of the range and grants less than `level`, if such
-        a rule exists. Otherwise, the result is the longest prefix rule that covers the whole range,
-        or None.
+        If a rule applies to part of the range and grants a lower access level than `level`, return
+        that rule. Otherwise, return the longest prefix rule that covers the whole range, or None.
         """
         size = len(start)
         covering = None
@@ -240,8 +239,8 @@ class Authorizer:
         An end of None means no upper bound.
 
         The subranges contain every readable key of the range, but may also contain unreadable keys.
-        Scanning only the subranges makes the cost of a read depend on the keys that the actor may
-        read, not on the size of the store.
+        A range read needs to scan only the subranges, so the read is cheap if the rules cover only
+        a small part of the store.
 
         Complexity: O(rules log rules) the first time, then O(subranges + log rules).
         """
@@ -330,8 +329,8 @@ class Authorizer:
 def _merge(policies: Iterable[Policy]) -> dict[tuple[str, bool], dict[str, _Grant]]:
     """Merge the policies' rules, keeping the rule with the highest precedence for each label.
 
-    The result maps (resource type, whether the rules are prefix rules) to a dict of the winning
-    rules by label (resource name or prefix).
+    Each key of the result is a pair `(resource_type, is_prefix)`. Each value is a dict that maps a
+    label, which is a resource name or a prefix, to the rule that is kept.
     """
     merged: dict[tuple[str, bool], dict[str, _Grant]] = {}
 

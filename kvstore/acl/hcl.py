@@ -1,8 +1,8 @@
 r"""A parser for version 1 of HCL, HashiCorp's configuration language, and for JSON.
 
-A document is a list of items: a name with a value (`port = 80`) or with a block (`check { ... }`).
-A block may have labels (`key "web/" { ... }`). This module parses syntax only and does not
-interpret names.
+A document is a list of items. Each item is a name followed by a value (`port = 80`) or by a block
+(`check { ... }`). A block may have labels (`key "web/" { ... }`). This module parses syntax only
+and does not interpret names.
 
 Within an HCL string, everything between `${` and its closing brace is kept unchanged, including
 quotes and newlines, because that text is meant for another program, such as a shell. `%{` has no

@@ -1,12 +1,12 @@
 """A parser for access control rules written in HCL or JSON.
 
 The parser reads two versions of Consul's ACL rule language: the syntax of Consul 1.4 and later, and
-the legacy syntax of earlier versions, which Consul 1.11 removed. In the legacy syntax, a rule such
+the legacy syntax of earlier versions. In the legacy syntax, a rule such
 as `key "web/"` always covers every name that begins with the quoted string. Input is limited in
 size and depth, and every error includes its line number.
 
 Unlike Consul, this parser rejects unknown rule types and fields. Consul ignores them, so a misspelt
-rule in Consul silently grants too much or too little access.
+rule in Consul can silently grant too much or too little access.
 
 Source: Consul acl/policy.go (parseCurrent, parseLegacy), and the same file in Consul 0.4.
 """
