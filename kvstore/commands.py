@@ -63,8 +63,8 @@ SortTarget: TypeAlias = Literal["key", "version", "create", "mod", "value"]
 class Put(Plain):
     """Create a key or replace its value.
 
-    A write that changes nothing returns the existing entry, creates no revision and triggers no
-    watch. `Put` never acquires or releases a lock.
+    By default, a write that changes nothing returns the existing entry, creates no revision and
+    triggers no watch. `Put` never acquires or releases a lock.
 
     Attributes:
         key: The key.
@@ -110,10 +110,11 @@ class Create(Plain):
         ttl: Milliseconds after which the key is deleted unless it is written or touched again. None
             means no TTL.
         sequence: The kind of number to append to `key`, or None to append no number. "counter"
-            appends the next value of a counter that belongs to the key's directory. A `DeleteRange`
-            that covers a whole directory removes the directory's counter. A new counter starts
-            above every number that a removed counter issued, so a recreated directory never reuses
-            a number. "revision" appends the command's revision, zero-padded to 20 digits.
+            appends the next value of a counter that belongs to the key's directory (the part of
+            the key up to its last `Config.separator`). A `DeleteRange` that covers a whole
+            directory removes the directory's counter. A new counter starts above every number that
+            a removed counter issued, so a recreated directory never reuses a number. "revision"
+            appends the command's revision, zero-padded to 20 digits.
         width: Minimum number of digits of the counter, which is zero-padded; 1 to 20.
 
     Result: `PutOk` with the full key that was created. Refusals: `Exists`, `NoSession`, `TooLarge`,
@@ -242,10 +243,10 @@ class Check(Plain):
 
     Attributes:
         key: The key to check, or None to check the keys selected by `prefix` or `start` and `end`.
-        target: The field to compare: "exists" (a bool), "value" (bytes), "create" (the creation
-            revision), "mod" (the last modification revision), "version", "flags" (all four are
-            integers), "lock" (the ID of the session that holds the lock) or "owner" (the ID of the
-            session that owns the key).
+        target: The field to compare. "exists" is a bool, and "value" is bytes. The integer fields
+            are "version", "flags", "create" (the creation revision) and "mod" (the revision of the
+            last modification). "lock" is the ID of the session that holds the lock, and "owner" is
+            the ID of the session that owns the key.
         operator: The comparison operator.
         operand: The value to compare with; its type must match the field that `target` names.
         prefix: Select the keys that begin with this string.
@@ -363,9 +364,9 @@ class Count(Plain):
 class Keys(Plain):
     """List the keys and subdirectories under a prefix, like a directory listing.
 
-    A key that contains the separator after the prefix is truncated after that separator, and each
-    truncated name is returned once. The store does not iterate over the remaining keys that begin
-    with a truncated name.
+    Each key is truncated after the first separator that follows the prefix, if there is one. For
+    example, with the prefix "a/", the keys "a/b/c" and "a/b/d" are listed once, as "a/b/". The
+    store does not iterate over all the keys in such a subdirectory.
 
     Attributes:
         prefix: Select the keys that begin with this string.
@@ -530,9 +531,9 @@ class Compact(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class SetQuota(Plain):
-    """Limit the size of a subtree. A key is subject to every quota whose prefix it matches.
+    """Limit the number or the total size of the keys that have a prefix.
 
-    At least one of `max_keys` and `max_bytes` must be set.
+    Set `max_keys`, `max_bytes` or both. A key is subject to every quota whose prefix it matches.
 
     Attributes:
         prefix: The prefix of the keys that the quota covers.
@@ -574,7 +575,7 @@ class SetPolicy(Plain):
 class DropPolicy(Plain):
     """Remove a policy by name. Tokens and roles that refer to the policy lose its rules.
 
-    Result: `Ok`. Refusals: `Denied`, `Malformed`.
+    The built-in `global-management` policy is kept. Result: `Ok`. Refusals: `Denied`, `Malformed`.
     """
 
     name: str

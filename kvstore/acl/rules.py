@@ -223,8 +223,9 @@ class Token:
     Attributes:
         accessor: The token's public ID, which is passed as `actor` to `Store.apply` and
             `Store.query`; 1 to `NAME_SIZE_MAX` bytes.
-        secret: The string with which a client authenticates, or a digest of that string; "" if the
-            token has no secret. The secret is stored in the store's state and in its snapshots.
+        secret: The string with which a client authenticates; "" if the token has no secret. The
+            secret is stored unhashed in the store's state and in its snapshots. To store only a
+            digest, hash the secret yourself, both here and before you call `Acl.resolve`.
         policies: Names of policies, at most `LINKS_MAX`. `SetToken` is refused unless each policy
             exists. If a policy is removed later, its name stays in this tuple. The name then has no
             effect until a policy with that name is created again.
