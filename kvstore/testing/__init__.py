@@ -1,9 +1,10 @@
-"""Testing tools: operation histories, a linearizability checker and a reference store model.
+"""Testing tools: a history recorder, a linearizability checker and a simple reference store.
 
-Record the clients' requests and responses with `Recorder`, or read them from a Jepsen log, and
-`check` them against a sequential model. A history is illegal if it is not linearizable. The report
-on an illegal history shows a window (time interval) that contains a violation and is as short as
-the checker can make it. `picture` renders a report as an HTML page.
+A history is a record of the clients' requests and responses. Record a history with `Recorder`, or
+read one from a Jepsen log. Then call `check` to compare the history with a sequential model. A
+history is illegal if it is not linearizable. For an illegal history, the report shows a window
+(time interval) that contains a violation. The checker makes that window as short as it can.
+`picture` renders a report as an HTML page.
 
 - If `Recorder.returned` is never called for an operation, the operation may take effect at any time
   after its call, or never.

@@ -81,7 +81,7 @@ class _Call:
 
 
 class Recorder:
-    """Records a history as it happens, in the order in which its methods are called.
+    """Records a history, ordering the events by the calls of `called` and `returned`.
 
     The recorder does not read a clock. The timestamp of a call or return is the number of calls and
     returns that were recorded earlier. Such timestamps are sufficient, because the checker needs

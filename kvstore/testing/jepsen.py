@@ -8,9 +8,9 @@ supported, and the format is detected from the start of the input:
 
       {:type :invoke, :f :write, :value 3, :process 4, :time 1000, :index 0}
 
-- `history.txt` and `jepsen.log` of old and new Jepsen versions: lines such as these, with any text
-  before the process number. Unrelated log messages and the steps of the nemesis (Jepsen's fault
-  injector) are skipped.
+- `history.txt` and `jepsen.log` of old and new Jepsen versions: one line for each step, as shown
+  below. Any text before the process number (4 in these examples) is ignored. Unrelated log messages
+  and the steps of the nemesis (Jepsen's fault injector) are skipped.
 
       INFO  jepsen.util - 4  :invoke  :write  3
       2024-05-02 10:11:12,123{GMT}  INFO  [jepsen worker 4] jepsen.util: 4  :ok  :write  3
@@ -20,15 +20,17 @@ supported, and the format is detected from the start of the input:
   `Registers("")`.
 
 `:ok` means that the operation took effect, and `:fail` means that it did not. `:info` means that
-the operation may take effect at any time or never, so it is recorded as an operation that never
-returned. Failed operations are omitted from the history, with one exception. If the `:fail` step of
-a compare-and-set contains the operation's arguments, such as `[3 0]`, and no error, the operation
-is recorded as a failed comparison. A failed comparison shows that the register did not hold the
+the outcome is unknown. Such an operation is recorded as never having returned, so it may take
+effect at any time after its invocation, or never.
+
+Failed operations are omitted from the history, with one exception. The `:fail` step of a
+compare-and-set may repeat the operation's arguments, such as `[3 0]`, without reporting an error.
+That operation is recorded as a failed comparison, which shows that the register did not hold the
 expected value. A compare-and-set that fails with a reason, such as a trailing `:timed-out` or an
 `:error`, is omitted.
 
-In a history with several keys (jepsen.independent), each value is written as `[key value]`, for
-example `[7 3]`, `[7 nil]` or `[7 [3 0]]`.
+A test that uses Jepsen's `jepsen.independent` namespace has several keys. In its history, each
+value is written as `[key value]`, for example `[7 3]`, `[7 nil]` or `[7 [3 0]]`.
 
 The reader does not open files. Pass a string, bytes or an open file. Bytes may be compressed with
 gzip, and are decoded as UTF-8, UTF-16 or UTF-32, with Latin-1 as the fallback. Invalid input raises
@@ -112,9 +114,9 @@ def read_jepsen_log(log: str | bytes | Iterable[str | bytes]) -> tuple[Operation
         log: The log as a string, as bytes, or as an iterable of lines (such as an open file).
 
     Raises:
-        LogError: The log has no operations or is too large, or an invocation or completion is
-            malformed or contradicts the earlier part of the log. For example, a process invokes an
-            operation while one is pending, or completes an operation that it did not invoke.
+        LogError: The log has no operations, is too large, is malformed, or is inconsistent. For
+            example, a log is inconsistent if a process invokes an operation while its previous
+            operation is pending, or completes an operation that it did not invoke.
     """
     text = _text(log)
     reader = _Reader()
@@ -342,9 +344,10 @@ def _fail(call: _Call, step: _Step) -> None:
 
 
 def _request(step: _Step) -> tuple[_Request, Hashable]:
-    """Parse an invocation or completion into (request, value read), or raise `LogError`.
+    """Return a step's request and, for a `Read`, the value that was read (otherwise None).
 
-    The value read is None unless the request is a `Read`.
+    Raises:
+        LogError: The step's value is malformed.
     """
     if (parsed := _parse(step)) is None:
         raise LogError(step.line, f"invalid value for :{step.f}: {step.text[:40]!r}")
@@ -352,7 +355,7 @@ def _request(step: _Step) -> tuple[_Request, Hashable]:
 
 
 def _parse(step: _Step) -> tuple[_Request, Hashable] | None:
-    """Parse an invocation or completion into (request, value read); return None if malformed."""
+    """Parse a step like `_request`, but return None if the step's value is malformed."""
     kind = _KINDS[step.f]
     key, value = _key_and_value(step, kind)
     if not _is_plain(key):

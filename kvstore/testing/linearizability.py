@@ -1,9 +1,9 @@
 """A checker that decides whether a history is linearizable.
 
-`check` splits the history into parts, one for each `Model.key`, and searches each part separately
-(see `kvstore.testing.search`). The parts take turns using one shared budget of `Model.step` calls,
-so a part that is expensive to search does not starve the other parts. The checker has no clock:
-pass `expired` to set a time limit.
+`check` splits the history into parts, one for each key that `Model.key` returns. It then searches
+for a linearization of each part separately (see `kvstore.testing.search`). The searches take turns
+using one shared budget of `Model.step` calls, so an expensive search does not starve the others.
+The checker does not read a clock. To set a time limit, pass an `expired` callback to `check`.
 
 >>> from kvstore.testing.histories import Operation
 >>> from kvstore.testing.models import Read, Registers, Write

@@ -57,7 +57,9 @@ class Model(Generic[StateT, InputT, OutputT]):
     def step(
         self, state: StateT, request: InputT, output: OutputT | Literal[Unknown.UNKNOWN]
     ) -> tuple[bool, StateT]:
-        """Return whether `request` may return `output` in `state`, and the resulting state.
+        """Apply `request` to `state`, and return the pair (is_legal, next_state).
+
+        `is_legal` is true if `output` is a valid response to `request` in `state`.
 
         If `output` is `UNKNOWN`, the response was not observed, so this method must accept the
         operation. The resulting state is ignored if the output is not legal.
@@ -78,7 +80,7 @@ class Model(Generic[StateT, InputT, OutputT]):
         request: InputT,  # noqa: ARG002 - an unknown request may change anything
         output: OutputT | Literal[Unknown.UNKNOWN],  # noqa: ARG002
     ) -> bool:
-        """Return whether `request`, when it returns `output`, never changes the model's state.
+        """Return whether an operation with this request and output leaves every state unchanged.
 
         Such an operation is called pure. Reads and rejected requests are examples. Returning True
         for pure operations makes the linearizability check much faster. Returning False is always
@@ -112,14 +114,17 @@ class Model(Generic[StateT, InputT, OutputT]):
 
 @attrs.frozen
 class Read:
-    """A read of a register. It returns the value, or the initial value before any write."""
+    """A request that returns a register's value. An unwritten register has its initial value."""
 
     key: Hashable = None
 
 
 @attrs.frozen
 class Write:
-    """A write to a register. Its output is not checked. Writing None represents a deletion."""
+    """A write to a register. The model ignores the request's output.
+
+    To represent a deletion, write the registers' initial value, which is None by default.
+    """
 
     value: Hashable
     key: Hashable = None
@@ -361,7 +366,10 @@ class Queues(Model[tuple[Hashable, ...], QueueInput, Any]):
         return not isinstance(request, Enqueue)
 
     def is_pure(self, request: QueueInput, output: Any) -> bool:  # noqa: ARG002 - as in `Model`
-        """Return False: even a dequeue that returns None may have removed an enqueued None."""
+        """Return False, because any request may change the queue.
+
+        Even a dequeue that returns None may have removed a value, because None can be enqueued.
+        """
         return False
 
     def step(
