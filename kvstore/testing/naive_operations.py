@@ -124,7 +124,7 @@ def delete_range(run: Run, command: DeleteRange) -> DeleteOk:
 
 
 def _forget_sequences(run: Run, bounds: Bounds) -> None:
-    """Remove the sequential-key counters of the directories entirely within the range `bounds`."""
+    """Remove the sequence counter of each directory that lies entirely within `bounds`."""
     low, high = bounds
     for directory in list(run.state.sequences):
         beyond = prefix_end(directory)
@@ -196,7 +196,7 @@ def unlock(run: Run, command: Unlock) -> UnlockOk:
 
 
 def _refilled(entry: Entry, command: Lock | Unlock) -> Entry:
-    """Return the entry with the value and flags from a `Lock` or `Unlock` command."""
+    """Return a copy of `entry` with the value and flags that a `Lock` or `Unlock` command sets."""
     return entry._replace(
         value=entry.value if command.value is KEEP else command.value,
         flags=entry.flags if command.flags is KEEP else command.flags,

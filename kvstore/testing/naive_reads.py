@@ -87,9 +87,10 @@ def _passes(command: Range, entry: Entry) -> bool:
 
 
 def folded(command: Keys, keys: Sequence[str]) -> tuple[list[str], str | None]:
-    """Truncate sorted keys after the first separator that follows the `Keys` command's prefix.
+    """Truncate each key after the first separator that follows the `Keys` command's prefix.
 
-    Return the distinct truncated keys, and the cursor for the next page (None on the last page).
+    `keys` must be sorted. Return one page of the distinct truncated keys, and the cursor for the
+    next page (None on the last page).
     """
     names: list[str] = []
     for key in keys:

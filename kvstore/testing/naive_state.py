@@ -1,7 +1,7 @@
 """The state of the naive model: plain dicts that are copied and scanned.
 
 This module holds the model's state and history, and the queries that scan them: the entries in a
-key range, the keys of a session and the size of a subtree.
+key range, the keys of a session, and the number and size of the keys under a prefix.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ class Past:
         states: One pair (revision, copy of all entries) for each revision that changed a key,
             oldest first, after the initial empty state at revision 0.
         changes: The revision of every recorded change, with one item for each changed key.
-        deletions: The key and the revision of each deletion.
+        deletions: The key and the revision of each deletion that has not been compacted.
     """
 
     floor: int = 0

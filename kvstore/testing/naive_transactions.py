@@ -57,7 +57,7 @@ def txn(run: Run, command: Txn) -> TxnOk:
 def _plan(
     run: Run, command: Txn, path: tuple[str | int, ...], errors: list[TxnError]
 ) -> dict[tuple[str | int, ...], bool]:
-    """Evaluate the `when` checks of a transaction and of those nested in its chosen branch.
+    """Evaluate the `when` checks of a transaction, and of each transaction in its chosen branch.
 
     The result maps each transaction's `path` (its position in the outermost transaction) to whether
     its checks pass.

@@ -83,7 +83,7 @@ def session_open(run: Run, command: SessionOpen) -> SessionOk:
 
 
 def _renew(run: Run, session: Session) -> int | None:
-    """Restart a session's TTL; return the new deadline in logical time, or None without a TTL."""
+    """Restart a session's TTL; return its deadline in logical time, or None if it has no TTL."""
     if session.ttl is None:
         return None
     deadline = run.clock + session.ttl * run.state.config.session_grace

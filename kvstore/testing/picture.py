@@ -8,8 +8,9 @@ linearizable (illegal) or whose check did not finish (undecided), up to `PARTS_M
 timeline has a row for each client and a column for each call or return, so order is preserved and
 idle time takes no space. A timeline shows:
 
-- the operations up to the point at which the search could not continue. The shortest time interval
-  that shows the violation is shaded, and the operation that cannot be linearized is red;
+- the operations up to the point at which the search could not continue. The operation that the
+  search could not linearize is red. In an illegal part, a time interval that shows the violation
+  is shaded;
 - the longest partial linearizations, one at a time. A line connects the operations in the order in
   which they may have taken effect, and a list shows the state after each of the last
   `STEPS_LISTED_MAX` operations.
@@ -153,7 +154,7 @@ class _Chart:
         self._height = len(self._names) * _ROW_HEIGHT + _GAP
 
     def section(self) -> str:
-        """Return one key's HTML: heading, explanation, linearization selector, chart and steps."""
+        """Return the HTML section for one key, with its chart and its selectable linearizations."""
         part, choices, steps = self.part, [], []
         for number, (name, order) in enumerate(zip(self._orders, part.linearizations, strict=True)):
             text = f"order {number + 1}: {counted(len(order), 'operation')}"

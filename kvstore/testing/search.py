@@ -8,16 +8,16 @@ of steps, so that the searches for many keys can share one step limit. A step is
 A configuration, or search state, consists of the operations linearized so far and the resulting
 model state. The linearized operations are represented as follows:
 - Operations that returned are numbered in return order. `base` is the first such operation that is
-  not yet linearized. An operation that was called after `base` returned cannot be linearized next.
-  Bit i of `mask` is set if operation `base + i` is linearized. The size of `mask` therefore depends
-  on how many operations overlap in time, not on the length of the history.
+  not yet linearized. Bit i of `mask` is set if operation `base + i` is linearized. An operation can
+  be linearized next only if its call precedes the return of operation `base`. The size of `mask`
+  therefore depends on how many operations overlap in time, not on the length of the history.
 - Operations that never returned are numbered in call order. `pending` has a bit for each such
   operation that is linearized.
 
 The search skips the following choices, because they cannot lead to a new result:
 - a configuration that was already visited, or that differs from a visited configuration only by
-  additional bits in `pending` (so an operation that never returned is linearized only if it changes
-  the state);
+  additional bits in `pending`. An operation that never returned is therefore linearized only if it
+  changes the model state;
 - an operation that never returned, if an earlier operation with an equal input also never returned
   and is not yet linearized;
 - all other operations, if a pure operation (`Model.is_pure`) is legal in the current state. A pure
@@ -66,9 +66,8 @@ class Timeline:
         eager: For each operation that returned, its `candidates` that are pure.
         pending: For each operation that returned, the number of operations that were called before
             its return and never returned.
-        twins: One item for each unfinished operation, which is an operation that never returned.
-            The item is the number of the latest earlier unfinished operation with an equal input,
-            or -1 if there is none. Here, unfinished operations are numbered from 0 in call order.
+        twins: One item for each operation that never returned, in call order. The item is the index
+            in `twins` of the previous such operation with an equal input, or -1 if there is none.
 
     Complexity: O(n log n + n c) time and O(n c) memory for n operations, of which at most c are
     concurrent.
@@ -151,7 +150,7 @@ class Search:
             `timeline.operations` of the first operation that the search could not linearize.
         seen: The visited search states. In each dict key (base, mask, state), `base` and `mask`
             identify the returned operations that are linearized, and `state` is the model's state.
-            Each dict value lists bit masks of the linearized operations that never returned.
+            Each dict value lists the `pending` masks that were visited with that key.
     """
 
     def __init__(self, model: Model[Any, Any, Any], operations: Sequence[Operation]) -> None:
@@ -213,9 +212,9 @@ class Search:
         return None
 
     def _next_returned(self) -> _Choice | None:
-        """Return the next untried (operation, search state) among returned operations, or None.
+        """Choose the next untried operation that has returned and is legal in the current state.
 
-        Only operations that the model allows in the current state are considered.
+        Return the operation's number and the resulting search state, or None if none is left.
         """
         timeline = self.timeline
         base, mask, _, state = self._now
@@ -234,9 +233,9 @@ class Search:
         return None
 
     def _next_pending(self) -> _Choice | None:
-        """Return the next untried (operation, search state) among unfinished operations, or None.
+        """Choose the next untried operation that never returned and is legal in the current state.
 
-        An unfinished operation is an operation that never returned.
+        Return the operation's number and the resulting search state, or None if none is left.
         """
         if self._spares is None:
             self._spares = self._all_pending()
@@ -248,11 +247,11 @@ class Search:
         Each item is a choice: a pair (operation number, resulting search state). The choices are in
         reverse call order.
 
-        All choices are added to `seen` before the search continues from any of them. This order
-        matters for pruning. Once the search has visited a set of operations that never returned,
-        the search skips all supersets of that set that produce the same model state. If the search
-        tried {1}, {1, 2} and {1, 2, 3} before recording {2} and {3}, the search would skip nothing
-        and visit every subset.
+        All choices are added to `seen` before the search continues from any of them, so that more
+        search states can be skipped. Each search state has a set of linearized operations that
+        never returned. Once a set is in `seen`, the search skips its supersets that produce the
+        same model state. If the search tried {1}, {1, 2} and {1, 2, 3} before recording {2} and
+        {3}, the search would skip nothing and visit every subset.
         """
         timeline = self.timeline
         base, mask, pending, state = self._now
@@ -271,9 +270,9 @@ class Search:
         return found
 
     def _placed(self, number: int, state: Any) -> _Configuration:
-        """Return the search state after the returned operation `number` is linearized.
+        """Return the search state that results from linearizing operation `number`.
 
-        `state` is the model's state after the operation.
+        The operation must be one that returned. `state` is the model's state after the operation.
         """
         base, mask, pending, _ = self._now
         mask |= 1 << (number - base)
