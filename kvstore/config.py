@@ -1,9 +1,9 @@
 """The replicated configuration: the limits and options that affect what commands do.
 
-The configuration is part of the state: only the `Configure` command changes it, and snapshots
-include it. If each replica had its own configuration, replicas could compute different results from
-the same log. Limits that affect only one replica, such as the number of watches, are not
-replicated; they are constructor arguments of classes such as `Watches`.
+The configuration is part of the state: the `Configure` command changes it, and snapshots include
+it. If each replica had its own configuration, replicas could compute different results from the
+same log. Limits that affect only one replica, such as the number of watches, are not replicated;
+they are constructor arguments of classes such as `Watches`.
 """
 
 from __future__ import annotations
@@ -49,8 +49,8 @@ class Config:
     Attributes:
         key_size_max: Maximum size of a new key in UTF-8 bytes. The range is 1 to 65,536, or 1 to
             2**22 at feature level 2. If the limit is lowered, existing keys that exceed it can
-            still be read, changed and deleted. ZooKeeper and Consul state no limit; etcd limits
-            only the request size.
+            still be read, changed and deleted. ZooKeeper and Consul do not document a key size
+            limit, and etcd limits only the request size.
         value_size_max: Maximum size of a value in bytes; 0 to 2**30. By default, Consul limits a
             value to 512 KiB, and etcd limits a whole request to 1.5 MiB.
         operations_max: Maximum number of operations and checks in a transaction, including the
@@ -62,7 +62,8 @@ class Config:
             and etcd's default minimum is 2 s.
         session_ttl_max: Maximum session TTL in milliseconds; at least `session_ttl_min`. Consul's
             maximum is 24 hours.
-        session_grace: A factor from 1 to 10. A session expires if it is not renewed for its TTL
+        session_grace: The factor, from 1 to 10, by which session TTLs are extended. A session
+        expires if it is not renewed for its TTL
             multiplied by this factor. Consul uses 2, and etcd uses 1.
         session_keys_max: Maximum number of keys that one session may own or lock, which bounds the
             work of ending the session; 1 to 2**30.

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 
 class KvstoreError(Exception):
-    """Base of all errors of this package."""
+    """Base class of the exceptions that this package defines."""
 
 
 class StaleIndex(KvstoreError):
@@ -108,7 +108,7 @@ class TooManyWatches(KvstoreError):
 # Applications put the messages of the next two errors into replicated results, which must be equal
 # on servers of different releases. The wording of those messages therefore must not change.
 class ImportRefused(KvstoreError):
-    """A snapshot or export cannot be imported into a store.
+    """State that was exported from a store, for example as a snapshot, cannot be imported.
 
     For example, a row of the exported state is malformed, missing, duplicated or out of order.
     """

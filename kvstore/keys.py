@@ -19,7 +19,8 @@ True
 - To implement a counter, use a key's `version`: `Put(key, value, force=True)` increments the
   version and creates a revision even if the value is unchanged.
 - With access control enabled, a client's ACL token needs write permission on the `operator`
-  resource to access hidden keys, regardless of the token's rules for keys.
+  resource to read or write hidden keys, regardless of the token's rules for keys. No token can
+  watch hidden keys: a watch or blocking query on them needs `actor=UNRESTRICTED`.
 - A Shoal release without support for hidden keys rejects a snapshot that contains hidden keys.
 """
 

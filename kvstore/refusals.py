@@ -268,8 +268,8 @@ class TooLarge(Refusal):
     """A key, a value or a list is larger than the store allows.
 
     The store also returns `TooLarge` if a session would exceed `Config.session_keys_max`. In
-    addition, `TooLarge` replaces any refusal that is too large to return (see `answer_max` in
-    `Store.apply`).
+    addition, `TooLarge` can replace another refusal that is too large to return (see `answer_max`
+    in `Store.apply`).
 
     Attributes:
         what: A description of the item that is too large.
@@ -294,7 +294,7 @@ class QuotaExceeded(Refusal):
         prefix: The quota's prefix.
         what: The unit of the exceeded limit: "keys" or "bytes".
         limit: The maximum number of keys or bytes that the quota allows.
-        wanted: The number of keys or bytes that the subtree would hold after the command.
+        wanted: The number of keys or bytes that would be under the prefix after the command.
     """
 
     code = "quota"
@@ -323,7 +323,7 @@ class OverAlready(Refusal):
         prefix: The quota's prefix.
         what: The unit of the exceeded limit: "keys" or "bytes".
         limit: The number of keys or bytes that the new quota would allow.
-        current: The number of keys or bytes that the subtree holds.
+        current: The number of keys or bytes that are currently under the prefix.
     """
 
     code = "over_already"

@@ -215,8 +215,9 @@ class RangeOk:
     Attributes:
         records: The records of the returned keys, in the requested sort order. The values are empty
             if the command set `keys_only`.
-        count: The total number of keys in the prefix or range, at `revision`, that the caller has
-            permission to read. The command's limits, revision filters and `after` do not affect the
+        count: The total number of selected keys that the caller has permission to read. The keys
+        are counted at `revision`. The command's limits, revision filters and `after` do not affect
+        the
             count.
         next: The last key returned, if a limit truncated a result sorted by key; otherwise None.
             To read the next page, pass this value as the command's `after`.
@@ -279,7 +280,7 @@ class CountOk:
 
 @attrs.frozen
 class KeysOk:
-    """The result of listing the names under a prefix.
+    """The result of a `Keys` command, which lists the keys and directories under a prefix.
 
     Attributes:
         names: The keys under the prefix, in ascending order. A key that contains the separator
@@ -361,7 +362,7 @@ class CloseOk:
 
 @attrs.frozen
 class TickOk:
-    """Sessions and keys whose deadlines had passed were expired.
+    """The result of a `Tick` command, which removes expired sessions and keys.
 
     Attributes:
         sessions: The IDs of the sessions that ended. The IDs are sorted, or are in order of expiry
