@@ -63,8 +63,8 @@ class Config:
         session_ttl_max: Maximum session TTL in milliseconds; at least `session_ttl_min`. Consul's
             maximum is 24 hours.
         session_grace: The factor, from 1 to 10, by which session TTLs are extended. A session
-        expires if it is not renewed for its TTL
-            multiplied by this factor. Consul uses 2, and etcd uses 1.
+            expires if it is not renewed for its TTL multiplied by this factor. Consul uses 2, and
+            etcd uses 1.
         session_keys_max: Maximum number of keys that one session may own or lock, which bounds the
             work of ending the session; 1 to 2**30.
         lock_delay_max: Maximum lock delay (the time for which a lock cannot be acquired after its

@@ -216,9 +216,8 @@ class RangeOk:
         records: The records of the returned keys, in the requested sort order. The values are empty
             if the command set `keys_only`.
         count: The total number of selected keys that the caller has permission to read. The keys
-        are counted at `revision`. The command's limits, revision filters and `after` do not affect
-        the
-            count.
+            are counted at `revision`. The command's limits, revision filters and `after` do not
+            affect the count.
         next: The last key returned, if a limit truncated a result sorted by key; otherwise None.
             To read the next page, pass this value as the command's `after`.
         more: Whether a limit truncated the result.
