@@ -48,8 +48,8 @@ class EntryKind(Enum):
     EMPTY = "empty"
     """The no-op entry that begins a leader's term.
 
-    Committing the no-op entry also commits the entries of earlier terms (Raft paper, section 8). A
-    witness also stores every command as an empty entry.
+    Committing the no-op entry also commits the entries of earlier terms (Raft paper, section 8). In
+    a witness's log, an empty entry also replaces each command.
     """
     CONFIGURATION = "configuration"
     """A cluster configuration, which takes effect when applied. The payload is `Change.context`."""

@@ -44,8 +44,8 @@ class ProposalDropped(RaftError):
     Attributes:
         reason: Why the proposal was dropped.
         leader: The leader's ID, or the transfer target's ID if `reason` is `Drop.TRANSFERRING`.
-            None if the leader is unknown. For some reasons, such as `Drop.TOO_LARGE`, the value is
-            always None.
+            None if the leader is unknown. The value can also be None although a leader is known,
+            for example if `reason` is `Drop.TOO_LARGE`.
     """
 
     def __init__(self, reason: Drop, leader: str | None = None) -> None:

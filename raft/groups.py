@@ -2,11 +2,11 @@
 
 Idle groups can stop their heartbeats (quiesce), and then cause no network traffic.
 
-`Groups` is a sans-I/O state machine, like `Raft`. `Groups` runs the timers of all groups, and
-combines their outputs into batches of messages (frames), normally one per peer, and into one disk
-write. `raft.wal.GroupStorage` stores those writes. The groups are independent of each other. The
-cost of an input does not depend on the number of idle groups, unless the input marks a peer as
-unreachable or as reachable again.
+`Groups` is a sans-I/O state machine, like `Raft`. `Groups` runs the timers of all groups. The
+groups' messages are combined into batches (frames), normally one per peer. The groups' disk writes
+are combined into one write, which `raft.wal.GroupStorage` stores. The groups are independent of
+each other. The cost of an input does not depend on the number of idle groups, unless the input
+marks a peer as unreachable or as reachable again.
 
 Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats.
 """
@@ -383,8 +383,8 @@ class Groups(Generic[_M]):
         """Report to all groups that `peer` is down.
 
         Each quiescent group whose leader is `peer` restarts its election timer, so that the group
-        can elect a new leader. In the groups that this server leads, quiescing no longer waits for
-        `peer` to catch up.
+        can elect a new leader. A group that this server leads may now quiesce even if `peer` has
+        not caught up.
 
         Quiescent groups send no heartbeats, so they detect a failure only through this call. Any
         later frame from `peer`, even a delayed frame, marks `peer` as reachable again. Therefore

@@ -53,7 +53,7 @@ class _OfOneServer:
 
 @attrs.frozen
 class _WithDetails(_OfOneServer):
-    """The base class of the changes to one server that can set its address and metadata.
+    """The base class of the membership changes that can set a server's address and metadata.
 
     Attributes:
         address: The new address; None keeps the current address, and "" deletes it.
@@ -77,7 +77,10 @@ class AddVoter(_WithDetails):
 
 @attrs.frozen
 class AddLearner(_WithDetails):
-    """Add a learner (a non-voting member), or demote a voter. A learner remains a learner."""
+    """Add a learner (a non-voting member), or demote a voter.
+
+    If the server is already a learner, it stays a learner.
+    """
 
 
 @attrs.frozen
@@ -133,7 +136,7 @@ class Transition(Enum):
     """Whether a change goes through a joint configuration, and how that configuration ends."""
 
     AUTO = "auto"
-    """Like `IMPLICIT` if `Change.changes` has several items; else use no joint configuration."""
+    """Use a joint configuration, as with `IMPLICIT`, only if `Change.changes` has several items."""
     IMPLICIT = "implicit"
     """Use a joint configuration, which the leader ends automatically as soon as possible."""
     EXPLICIT = "explicit"
@@ -210,7 +213,7 @@ class Change:
 
     @property
     def leaves_joint(self) -> bool:
-        """Whether this change ends a joint configuration; `context` is not considered."""
+        """Whether this change ends a joint configuration. `context` does not affect the result."""
         return not (self.changes or self.updates) and self.transition is Transition.AUTO
 
     @property

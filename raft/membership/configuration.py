@@ -302,7 +302,9 @@ class Configuration:
     def enter_joint(
         self, changes: Iterable[SingleChange], *, auto_leave: bool = False
     ) -> Configuration:
-        """Return the joint configuration of the current voters and the voters after `changes`.
+        """Apply `changes`, and return the result as a joint configuration.
+
+        The current voters become `voters_outgoing`.
 
         Raises:
             ChangeRefused: The configuration is already joint or has no voters, or one of `changes`
