@@ -7,11 +7,12 @@ protocol:
   last positional argument, followed by any keyword options. `now` is in seconds on any monotonic
   clock. An input that starts a proposal, a read or a membership change returns a handle that
   identifies the request.
-- **`poll()`** returns one output at a time until it returns None. Outputs are I/O requests
-  ("effects") for the driver (`SendMessage` and `Persist`) and events for the application, in the
-  order in which they happened. The time at which the driver polls does not affect correctness. The
-  work of all inputs between two polls is batched. For example, a thousand small proposals can
-  produce just one `Persist`, one message to each follower, and one `EntriesCommitted`.
+- **`poll()`** returns one output at a time until it returns None. `SendMessage` and `Persist` are
+  I/O requests ("effects") for the driver, and the other outputs are events for the application.
+  Outputs are returned in the order in which they occurred. The time at which the driver polls does
+  not affect correctness. The work of all inputs between two polls is batched. For example, a
+  thousand small proposals can produce just one `Persist`, one message to each follower, and one
+  `EntriesCommitted`.
 - **`Persist`** must be written to disk and reported with `persisted(seq, now)`. Outputs that depend
   on the write are withheld until that call, so every returned message may be sent immediately. If
   the driver never calls `persisted`, the server stops making progress, but no data is lost.

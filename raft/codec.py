@@ -5,12 +5,12 @@ does no framing, so the transport must preserve the boundaries of each encoded m
 
 A message is `[version, kind, to, source, term, fields...]`, with the fields in the order of the
 message's constructor. Log entries are encoded column by column, with one byte string for all terms,
-one for all payloads, and so on (see `raft.packing`). The array ends with the cluster ID and a
-supplement, which holds the cluster IDs and removed server IDs of the configurations in the message.
-The cluster ID and the supplement are omitted if both are empty. A receiver handles unknown data in
-a message as follows:
-- unknown version or kind: the message is rejected. A change that receivers must not ignore needs a
-  new version or kind;
+one for all payloads, and so on (see `raft.packing`). The array ends with the message's cluster ID
+and a supplement. If the message carries cluster configurations, the supplement holds each
+configuration's cluster ID and removed server IDs. The message's cluster ID and the supplement are
+omitted if both are empty. A receiver handles unknown data in a message as follows:
+- unknown version or kind: the message is rejected. A format change that receivers must not ignore
+  needs a new version or kind;
 - extra elements: the elements are ignored. A new release may therefore append an optional element,
   and use a default when a sender omits the element;
 - unknown enumeration value: the message is rejected.
@@ -18,8 +18,8 @@ a message as follows:
 The decoder does not trust the lengths that the input declares. Decoding takes linear time and
 allocates at most twenty times the input size plus half a megabyte. `DecodeError` is the only
 exception that invalid input causes. Formatting an untrusted value can take unbounded time or raise
-`RecursionError`, so an error message shows only the type of a wrong value. An integer version or
-kind is shown as a number.
+`RecursionError`, so an error message shows only the type of a wrong value. However, an unknown
+version or kind is shown if it is an integer.
 """
 
 from __future__ import annotations
@@ -370,10 +370,10 @@ def _unpack(data: bytes, size_max: int) -> list[Any]:
 
 
 def encode_batch(messages: Iterable[tuple[str, Message]]) -> bytes:
-    """Encode messages that several Raft groups send to the same server as one batch.
+    """Encode a batch of messages that several Raft groups send to the same server.
 
     Args:
-        messages: The messages, each with the name that the driver gave its group.
+        messages: Pairs of a group name and a message. The driver chooses the group names.
     """
     return _frame([(group.encode(), encode(message)) for group, message in messages])
 

@@ -50,8 +50,8 @@ class Config:
     """The settings of one server. Durations are in seconds, and sizes are in bytes.
 
     All servers of a cluster should agree on `election_timeout`, `check_quorum` and `lease_reads`.
-    In particular, a leader lease is safe only if every voter denies votes to other candidates until
-    the lease has expired.
+    These settings determine how long a voter denies votes to other candidates. A leader lease is
+    safe only if every voter denies such votes until the lease has expired.
 
     Attributes:
         election_timeout: Minimum time without contact from a leader before a server starts an
@@ -82,9 +82,9 @@ class Config:
             voter has kept up with the leader's log for three election timeouts. That wait doubles
             after each attempt, up to 96 election timeouts.
         reuse_ids: Whether the ID of a removed server may be added again. Reusing an ID is safe only
-            if the server rejoins with all of its persisted state. A removed witness must rejoin
-            only as a witness, because its log lacks the commands; this rule is not enforced. Use
-            the same value on all servers.
+            if the server rejoins with all of its persisted state. A witness is a voter that stores
+            log entries without their commands, so a removed witness must rejoin only as a witness.
+            This rule is not enforced. Use the same value on all servers.
         disk_timeout: A leader steps down if its disk finishes no write for this long, provided that
             some committed entries are not yet durable on the leader. A value of 0 means four times
             `election_timeout`. While the leader writes a snapshot, the timeout is one second longer
@@ -97,7 +97,7 @@ class Config:
         inflight_messages_max: Maximum number of unacknowledged messages with entries per follower
             (MaxInflightMsgs).
         inflight_size_max: Maximum total size of the unacknowledged entries per follower. The last
-            message that is sent may take the total above this limit. Must be at least
+            message that is sent may take the total above this limit. The limit must be at least
             `append_size_max`.
         uncommitted_size_max: Maximum total size of the leader's backlog
             (MaxUncommittedEntriesSize). A proposal stays in the backlog until it is committed and
@@ -109,7 +109,7 @@ class Config:
             are waiting to be written to its disk.
         gated_messages_max: Maximum number of outgoing messages that are withheld until a disk write
             is durable. Beyond this limit, messages that would be withheld are dropped, as if the
-            network had lost them. Must be at least `persists_max`.
+            network had lost them. The limit must be at least `persists_max`.
         payload_size_max: Maximum size of one proposal.
         committed_entries_max: Maximum number of entries in one `EntriesCommitted`.
         forwarding: Whether `Raft.forward` may send proposals to the leader, and whether this server

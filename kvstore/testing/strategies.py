@@ -1,9 +1,9 @@
 """Hypothesis strategies for commands and for logs of commands.
 
 The generated commands are well-formed. They use a small set of keys, sessions, revisions and
-prefixes (a `World`), so that commands often affect each other. This is the only module of the
-package that needs `hypothesis`, so the package never imports this module. Import the module
-explicitly with `from kvstore.testing import strategies`.
+prefixes (a `World`), so that commands often affect each other. This module needs `hypothesis`, so
+`import kvstore.testing` does not load this module. Import the module explicitly with `from
+kvstore.testing import strategies`.
 
 >>> from hypothesis import find
 >>> from kvstore.commands import Lock
@@ -301,7 +301,7 @@ def _checks(world: World) -> SearchStrategy[Check]:
 
 
 def operations(world: World = SMALL) -> SearchStrategy[Operation]:
-    """Return a strategy for one operation of a transaction, which may be a nested `Txn`."""
+    """Return a strategy for an operation in a transaction: a write, read, check or nested `Txn`."""
     return _operations(world, world.depth - 1)
 
 
@@ -311,7 +311,7 @@ def _operations(world: World, depth: int) -> SearchStrategy[Operation]:
 
 
 def transactions(world: World = SMALL) -> SearchStrategy[Txn]:
-    """Return a strategy for transactions with checks, both branches, and nesting."""
+    """Return a strategy for possibly nested transactions with success and failure branches."""
     return _transactions(world, world.depth)
 
 

@@ -102,7 +102,7 @@ def _reached(search: Search) -> list[tuple[int, int, Hashable]]:
 
 
 def _bits(mask: int, offset: int) -> list[int]:
-    """Return the positions of the set bits of a mask, plus an offset."""
+    """Return `offset + position` for the position of each set bit in `mask`."""
     return [offset + place for place in range(mask.bit_length()) if mask >> place & 1]
 
 
@@ -188,7 +188,7 @@ class _Possible(Model[frozenset[Any], _Request, Any]):
         request: _Request,
         output: Any,  # noqa: ARG002 - in `request`
     ) -> tuple[bool, frozenset[Any]]:
-        """Return whether `request` is legal in any possible state, and the set of next states."""
+        """Return whether `request` is legal in at least one of the states, and the next states."""
         steps = (self._model.step(each, request.input, request.output) for each in state)
         after = frozenset(following for legal, following in steps if legal)
         if request.is_optional:
