@@ -1,10 +1,10 @@
 """Encoding of entries as flat columns of bytes, for the wire and for the disk.
 
 A column is one byte string that holds the same field of many entries. Numbers are encoded as a
-column of little-endian integers. Byte strings are encoded as a column of lengths and a blob, which
-is their concatenation. Nothing is nested, so the memory needed for decoding is proportional to the
-length of the input, even for malicious input. Decoding an entry only takes one slice of the blob.
-`raft.codec` and `raft.wal` put the columns into msgpack arrays.
+column of little-endian integers. Byte strings are encoded as two columns: their lengths, and a blob
+that concatenates the strings. Nothing is nested, so the memory needed for decoding is proportional
+to the length of the input, even for malicious input. To decode a payload, the decoder only has to
+copy one slice of the blob. `raft.codec` and `raft.wal` put the columns into msgpack arrays.
 
 A new column needs a new version of the enclosing message or record: a server that ignored the
 column would store a different entry from the other servers.
@@ -30,8 +30,9 @@ Columns: TypeAlias = tuple[int, bytes, bytes, bytes, bytes, bytes, bytes, bytes]
 
 Column 0 is the first entry's index. Column 1 has the first index and the term of each run of
 entries with the same term. Columns 2 and 3 are the payloads' lengths and the concatenated payloads.
-Column 4 has the indexes of the empty entries. Columns 5 to 7 are the configuration entries'
-indexes, the lengths of the encoded configurations, and the concatenated configurations.
+Column 4 has the indexes of the empty entries, which are the no-op entries that new leaders append.
+Columns 5 to 7 are the configuration entries' indexes, the lengths of the encoded configurations,
+and the concatenated configurations.
 """
 
 _SUPPLEMENT = b"cfg"

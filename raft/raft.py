@@ -1,7 +1,7 @@
 """The `Raft` state machine: one server of a cluster, without sockets, clock, threads or disk.
 
-This module defines the inputs, their validation and the queries. The protocol itself is in
-`raft.server`.
+This module defines the methods and properties that a driver uses, and validates the arguments. The
+protocol itself is in `raft.server`.
 """
 
 from __future__ import annotations
@@ -42,9 +42,8 @@ FOLLOWER, LEADER = Role.FOLLOWER, Role.LEADER
 class Raft:
     """One Raft server. Its caller (the driver) passes in messages and timeouts, and polls outputs.
 
-    Every input takes the caller's monotonic time in seconds as its last positional argument and
-    queues outputs; `poll` returns the outputs one at a time. Any options are keyword-only
-    arguments.
+    Every input method takes `now`, the monotonic time in seconds, as its last positional argument.
+    Input methods add outputs to a queue, and `poll` returns those outputs one at a time.
 
     The driver handles each output at its own pace:
     - `SendMessage`: send the message at any time, or drop it. Any write that the message depends on
@@ -138,8 +137,8 @@ class Raft:
     def leader_heard_at(self) -> float:
         """The time of this server's last contact from a leader, on the caller's clock.
 
-        The value is also set to the current time when the server starts, becomes the leader, or
-        wakes from quiescence as a follower.
+        The value is also set to the current time when the server starts, and when a follower wakes
+        from quiescence. The value is not updated while this server is the leader.
         """
         return self._core.leader_heard_at
 
@@ -197,7 +196,7 @@ class Raft:
 
     @property
     def stats(self) -> Stats:
-        """This server's counters for metrics, which never decrease."""
+        """This server's counters, for use as metrics. The counters never decrease."""
         return self._core.stats
 
     def term_at(self, index: int) -> int | None:
@@ -205,7 +204,7 @@ class Raft:
         return self._core.log.term_at(index)
 
     def entries(self, first: int, last: int) -> Entries:
-        """Return those entries at indexes `first` to `last` inclusive that are in memory."""
+        """Return the entries from index `first` to `last` inclusive, omitting any not in memory."""
         log = self._core.log
         return log.entries(max(first, log.first_index), min(last, log.last_index))
 
@@ -284,7 +283,7 @@ class Raft:
     # --- inputs from network and disk --------------------------------------------------------
 
     def receive(self, message: Message, now: float) -> None:
-        """Handle a message from a peer. A well-typed but invalid field raises no exception.
+        """Handle a message from a peer. A field with an invalid value raises no exception.
 
         The fields must have their declared types, which are not checked here: `raft.codec` checks
         them when it decodes, and a custom codec must do so as well.
@@ -397,7 +396,8 @@ class Raft:
 
         Raises:
             ProposalDropped: Forwarding is off, too many batches are pending, no leader is known, or
-                a payload is too large. On the leader, the causes in `propose` apply too.
+                a payload is too large. A leader also raises this error for the same reasons as
+                in `propose`.
         """
         checked, size = check_payloads(payloads, self._core.config.payload_size_max)
         number = self._server.forwarding.forward(checked, size, now)
@@ -468,7 +468,7 @@ class Raft:
         self.snapshot_restored(index, now)
 
     def discard_snapshot(self, file: SnapshotFile, now: float) -> None:
-        """Request deletion of a snapshot file that `compact` rejected or never received.
+        """Request deletion of a snapshot file that `compact` rejected or was never called with.
 
         Raises:
             ValueError: The server does not stream snapshots, or `file` is still in use.
@@ -567,7 +567,8 @@ class Raft:
         leader accepts no proposals during the transfer.
 
         Raises:
-            TransferRefused: On the leader: `to` is the leader itself, a witness, or not a voter.
+            TransferRefused: This server is the leader, and `to` is itself, a witness or a
+                non-voter.
             NotLeader: This server is not the leader and does not know the leader.
         """
         core = self._core
@@ -626,7 +627,7 @@ class Raft:
             core.follow(None)
 
     def unsafe_force_configuration(self, configuration: Configuration, now: float) -> LogId:
-        """Declare this server's whole log committed, with a new configuration. UNSAFE.
+        """Force a new configuration, and mark this server's whole log as committed. UNSAFE.
 
         Use this method only if the quorum is permanently lost. Committed entries that this server
         lacks are lost. Uncommitted entries in this server's log become committed. Call the method
@@ -659,8 +660,8 @@ class Raft:
     def reload(self, config: Config, now: float) -> None:
         """Replace the `Config` without a restart, in any role.
 
-        Pending reads, transfers and forwarded proposals keep their deadlines, and a snapshot
-        transfer in progress keeps its chunk size.
+        Pending reads, leadership transfers and forwarded proposals keep their deadlines, and a
+        snapshot transfer in progress keeps its chunk size.
 
         Raises:
             ValueError: `Config.check_reload` rejects the new settings.
@@ -675,10 +676,10 @@ class Raft:
     def quiesce(self, now: float) -> bool:
         """Quiesce an idle group: stop its heartbeats and timers until the next activity.
 
-        A proposal, a read, a membership change or a message from an active server wakes the group.
-        Quiescent followers do not monitor the leader, so the driver must report a leader failure
-        with `unreachable`. A learner that restarts while the group is quiescent discovers the
-        leader when the group wakes.
+        A proposal, a read, a membership change or a message from a non-quiescent server wakes the
+        group. Quiescent followers do not monitor the leader, so the driver must report a leader
+        failure with `unreachable`. A learner that restarts while the group is quiescent discovers
+        the leader when the group wakes.
 
         Returns:
             Whether this server is now quiescent. Only a leader with `Config.quiescence` enabled can

@@ -58,7 +58,7 @@ class Core:
         role: Follower, pre-candidate, candidate or leader.
         leader: The leader of `term`, or None if it is not known.
         leader_heard_at: Time of the last contact from a leader, in seconds. Also set when this
-            server starts, becomes the leader, or wakes from quiescence as a follower.
+            server starts, or wakes from quiescence as a follower.
         quiescent: Whether this server has stopped its heartbeats and timers because the cluster is
             idle.
         down: Members that the driver reported as unreachable. A member leaves the set when it sends
