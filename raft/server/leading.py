@@ -1,7 +1,7 @@
 """A leader's handling of proposals, membership changes, timers, transfers and quiescence.
 
 `Leader` holds a leader's replication progress, timers and lease. A new `Leader` is created for each
-term that this server wins, so none of that state leaks from one leadership into the next.
+term that this server wins, so none of that state carries over to a later term.
 
 Source: Raft paper 5.2 and 8; dissertation 3.10, 4.1 to 4.3 and 6.2.
 """
@@ -32,7 +32,7 @@ from raft.server.transfer import Transfer
 
 
 class Leader:
-    """The state of one leadership, from the election until the server steps down.
+    """A leader's state for one term, from the election until the server steps down.
 
     Args:
         core: The state that all components share.
@@ -202,10 +202,10 @@ class Leader:
         self.rounds.confirm()
 
     def _leave(self) -> None:
-        """Send the followers the commit index and step down, as this leader is no longer a voter.
+        """Step down because the new configuration removes or demotes this server.
 
-        The electable follower that was sent the most entries is asked to campaign immediately, so
-        the cluster need not wait for an election timeout.
+        The leader first sends its commit index to the followers. The leader also asks one follower
+        to campaign immediately, so that the cluster need not wait for an election timeout.
         """
         core, peers = self._core, self.replication.peers.values()
         for peer in peers:
@@ -220,8 +220,9 @@ class Leader:
 
         The leader chooses the follower to which it has sent the most entries.
 
-        The follower is first sent its remaining entries, as far as flow control allows, because the
-        other servers vote only for a candidate whose log is at least as up to date as theirs.
+        The other servers vote only for a candidate whose log is at least as up to date as theirs.
+        The leader therefore first sends the follower as many of the remaining entries as flow
+        control allows.
         """
         heir = max(heirs, key=lambda peer: peer.next)
         self.replication.flush(heir)
@@ -321,8 +322,8 @@ class Leader:
     def resign(self, cause: Cause) -> None:
         """Step down, and ask a follower to start an election immediately.
 
-        Only a follower that can be elected and has responded within the last election timeout is
-        asked. If there is no such follower, the leader still steps down.
+        The follower must be electable, and must have responded within the last election timeout.
+        If there is no such follower, the leader still steps down.
         """
         core = self._core
         since = core.now - core.config.election_timeout

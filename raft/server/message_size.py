@@ -31,8 +31,8 @@ def _header_size(to: str, source: str) -> int:
 def _configuration_size(configuration: Configuration) -> int:
     """Return the maximum number of bytes that `configuration` adds to an encoded message.
 
-    A message may contain the configuration twice: once without and once with the cluster ID and the
-    removed server IDs.
+    A message may contain two copies of the configuration. One copy includes the cluster ID and the
+    IDs of removed servers, and the other copy omits them.
     """
     return 2 * (len(configuration.encode()) + _LENGTH_SIZE)
 

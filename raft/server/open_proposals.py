@@ -16,7 +16,7 @@ from raft.server.core import Core
 
 
 class OpenProposals:
-    """Entries that this server proposed while it was the leader, and whose outcome is unknown.
+    """Entries that this server proposed as leader, and whose outcome is still undecided.
 
     Attributes:
         ranges: The entries' positions, as one range per term.

@@ -44,9 +44,9 @@ class Progress:
         probe_due: Whether to send an `AppendEntries` even if there are no new entries, because the
             last responses may have been lost.
         sent_commit: The last commit index that was sent to the follower.
-        heard_at: Time of the follower's last response in this term, in seconds. Also set when this
-            record is created, and when the leader wakes from quiescence unless the follower was
-            reported as unreachable.
+        heard_at: Time of the follower's last response in this term, in seconds. The initial value
+            is the time at which this record was created. Waking from quiescence sets the value to
+            the current time, unless the follower was reported as unreachable.
         round: The latest heartbeat round that the follower acknowledged.
         round_due: The round number of the next heartbeat to this follower; 0 if no heartbeat is
             waiting to be sent.

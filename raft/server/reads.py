@@ -10,7 +10,7 @@ round. The read may proceed once a quorum has acknowledged the round and the ind
 leader does not know the commit index until it has committed an entry of its own term, even in a
 single-server cluster.
 
-A follower's `ReadIndex` request can take the place of that follower's heartbeat response, because
+A follower's `ReadIndex` request can count as that follower's heartbeat response, because
 the request is sent after the read began and carries the follower's term. If that term is the
 leader's term, and the two servers are a quorum, the leader responds without a heartbeat round. With
 three voters, a follower's read therefore takes two messages instead of six.
@@ -128,9 +128,9 @@ class Reads:
     def _request(self, number: int) -> ReadIndex:
         """Return a request for a read index.
 
-        A server that lost acknowledged entries may also have lost the record of a later term, so
-        such a server sends term 0. The leader does not count a request with term 0 as a
-        confirmation of its leadership.
+        A server that has lost acknowledged entries may also have forgotten that it had reached a
+        later term. Such a server therefore sends term 0. The leader does not count a request with
+        term 0 as a confirmation of its leadership.
         """
         core = self._core
         assert core.leader is not None
@@ -179,7 +179,7 @@ class Reads:
         self._ask()
 
     def on_leader_changed(self) -> None:
-        """Restart the local reads that have no read index yet, so that the new leader serves them.
+        """Restart the local reads that are not yet confirmed, so that the new leader serves them.
 
         Pending requests from followers are dropped.
         """
@@ -219,10 +219,11 @@ class Reads:
     # --- the leader's part
 
     def _serve(self, source: str, number: int) -> None:
-        """Queue the read `number` of the server `source` until a quorum confirms the leadership.
+        """Queue a read until a quorum confirms that this server is still the leader.
 
-        The read index is the current commit index. If this leader has not yet committed an entry of
-        its term, the read is postponed until such an entry is committed.
+        `source` is the requesting server, and `number` is the request number. The read index is the
+        current commit index. If this leader has not yet committed an entry of its term, the read is
+        postponed until such an entry is committed.
         """
         leader = self.leader
         assert leader is not None
@@ -243,10 +244,10 @@ class Reads:
             self._answer(source, number, index)
 
     def _answer(self, source: str, number: int, index: int) -> None:
-        """Give the read `number` of the server `source` its read index, `index`.
+        """Deliver the read index `index` to the server `source`, which requested a read.
 
-        A follower's read gets a `ReadIndexResponse`. A local read gets `ReadReady` once `index` is
-        applied.
+        `number` is the request number. A follower's read gets a `ReadIndexResponse`. A local read
+        gets `ReadReady` once `index` is applied.
         """
         core = self._core
         if source != core.id:
@@ -316,7 +317,7 @@ class Reads:
         self._forget_finished()
 
     def _forget_finished(self) -> None:
-        """Remove the local reads that are no longer pending from all queues."""
+        """Remove the finished local reads from all queues."""
         pending, own = self.pending, self._core.id
         self._unasked = [number for number in self._unasked if number in pending]
         self._answered = [item for item in self._answered if item[0] in pending]
