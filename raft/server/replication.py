@@ -48,7 +48,9 @@ def _window(config: Config) -> tuple[int, int, int]:
 
 
 class Replication:
-    """Replicates the leader's log to the followers; one object per term as leader.
+    """Replicates the leader's log to the followers.
+
+    A server creates a new `Replication` each time it becomes the leader.
 
     Args:
         core: The state that all components share.
@@ -85,8 +87,7 @@ class Replication:
         """Update `peers` to match the current cluster configuration.
 
         Replication to a new member starts at `next_index`. A removed member is sent a final
-        heartbeat if it acknowledges, or has already acknowledged, the configuration entry that
-        removes the member.
+        heartbeat once it has acknowledged the configuration entry that removes it.
         """
         core = self._core
         configuration, before = core.configuration, self.peers
@@ -306,7 +307,7 @@ class Replication:
         return self._append_message(peer, entries)
 
     def _next_batch(self, peer: Progress) -> Entries:
-        """Return as many entries from `peer.next` on as fit in one message, but at least one."""
+        """Return as many entries as fit in one message (at least one), starting at `peer.next`."""
         core = self._core
         log, size_max = core.log, core.config.append_size_max
         entries = log.entries_within(
@@ -337,7 +338,9 @@ class Replication:
     # --- snapshots
 
     def keep_for_followers(self, base: int) -> int:
-        """Return the index up to which the log may be compacted, at most `base`.
+        """Return the index up to which the log may be compacted.
+
+        `base` is the index up to which the caller wants to compact. The result is at most `base`.
 
         A follower that was sent a snapshot needs the log entries after the snapshot's index in
         order to catch up. Those entries are kept while the follower is responsive, up to a total of

@@ -19,7 +19,7 @@ def restore(core: Core, stored: Stored) -> LogRegression | None:
     """Initialize a server from its durable state.
 
     Returns:
-        `LogRegression` if the log lacks entries that must have been durable; otherwise None.
+        `LogRegression` if the log ends before the stored commit or applied index; otherwise None.
 
     Raises:
         StoredInvalid: `stored` is inconsistent.

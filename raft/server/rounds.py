@@ -75,7 +75,11 @@ class Rounds:
         return latest > 0 and bool(peers)
 
     def confirm(self) -> None:
-        """Extend the lease and call `confirmed`, for the latest round acknowledged by a quorum."""
+        """Confirm the latest round that a quorum has acknowledged.
+
+        The lease is then measured from the start of that round, and the `confirmed` callback
+        receives the round's number.
+        """
         confirmed = min(self._replication.quorum_round(), self.latest)
         times = self._times
         while times and times[0][0] <= confirmed:

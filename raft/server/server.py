@@ -405,7 +405,7 @@ class Server:
             self._proposals.abandon(core.term, leader.first_index + 1)
 
     def _on_leader_changed(self, leader: str | None) -> None:
-        """Notify the pending leadership transfer and the pending reads that the leader changed."""
+        """Report a change of leader to the components that track leadership transfers and reads."""
         self.transfer.leader_changed(leader)
         self.reads.on_leader_changed()
 

@@ -1,4 +1,4 @@
-"""Sending a snapshot in pipelined chunks, resuming at the receiver's offset.
+"""Sending a snapshot in pipelined chunks, and resending the chunks that the receiver lacks.
 
 This module tracks the progress of one snapshot transfer to one follower.
 
@@ -87,7 +87,7 @@ class SnapshotSending:
         """Record that the receiver has `offset` bytes; return whether to try sending a chunk.
 
         An offset below `acked` means that the receiver lost data in a crash. An offset equal to
-        `acked` means that the next chunk was lost. However, such an offset can also come from a
+        `acked` means that the next chunk was lost. However, either offset can also come from a
         reordered response, when nothing was lost. Each resent chunk causes another response, which
         could trigger another resend. To avoid such a loop, a chunk is resent at most once per
         heartbeat interval.
