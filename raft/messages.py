@@ -1,4 +1,4 @@
-"""The messages between servers, one slotted class each.
+"""The messages that servers exchange. Each message type is a class with `__slots__`.
 
 Most messages are named as in the Raft paper or in etcd.
 
@@ -74,7 +74,7 @@ class _Message:
 
 
 class AppendEntries(Value):
-    """The leader's request to append entries; without entries, a check that the logs match.
+    """The leader's request to append entries. An empty request only checks that the logs match.
 
     Attributes:
         prev_index: Index of the entry that precedes `entries`.
@@ -166,9 +166,10 @@ class Heartbeat(Value):
             conflicting entry.
         match: The last index that the receiver acknowledged in this term. A receiver with a shorter
             log has lost entries.
-        round: The sequence number, within the term, of the round of heartbeats that the leader
-            sends to all followers. The response echoes this number. The value is 0 if the message
-            needs no response, because it only updates `commit` or announces quiescence.
+        round: The number of the heartbeat round. In each round, the leader sends a heartbeat to
+            every follower; the numbering restarts in each term. The response echoes this number.
+            The value is 0 if the message needs no response, because it only updates `commit` or
+            announces quiescence.
         quiesce: Whether the leader stops sending heartbeats after this message, because the cluster
             is idle. If so, an up-to-date receiver stops its election timer.
     """

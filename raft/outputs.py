@@ -61,9 +61,9 @@ class Persist(Value):
     never report a write that is not durable.
 
     Apply the fields in this order, atomically: `truncate_from`, `snapshot`, `entries`,
-    `hard_state`. The storage does not have to compare `snapshot` with the stored log: if the
-    snapshot conflicts with the log or ends beyond it, `Raft` sets `truncate_from` to the index
-    after the snapshot's index.
+    `hard_state`. The storage does not have to compare `snapshot` with the stored log. If the
+    snapshot conflicts with the log or ends beyond it, `Raft` sets `truncate_from` to the snapshot's
+    index plus 1, so that no old entry remains.
 
     Attributes:
         seq: The sequence number; the first is 1.
@@ -240,18 +240,19 @@ class Outcome(Enum):
 
 @frozen
 class ForwardFinished:
-    """The outcome of a batch of proposals that was passed to `forward`.
+    """The outcome of a batch of proposals that was passed to `Raft.forward`.
 
     For a committed batch, this event comes after the `EntriesCommitted` that contains the batch. A
     batch that was only partly committed produces two events, first `COMMITTED` and then `LOST`.
 
     Attributes:
-        request: The number that `forward` returned.
+        request: The number that `Raft.forward` returned.
         outcome: The outcome of the batch.
         ids: The term and indexes of the entries to which `outcome` applies, or None if they are
             unknown.
         reason: Why the batch was dropped; None unless `outcome` is `DROPPED`.
-        leader: The leader, or None if the leader is unknown.
+        leader: The leader, or None if the leader is unknown. Always None in the `COMMITTED` event
+            of a partly committed batch.
     """
 
     request: int
@@ -313,10 +314,10 @@ class ReadFailure(Enum):
 class ReadReady:
     """The application's state is now recent enough to serve a read.
 
-    `poll` returns this event after every `EntriesCommitted` that the read depends on.
+    `poll` returns all the `EntriesCommitted` events that the read depends on before this event.
 
     Attributes:
-        read: The number that `read` returned.
+        read: The number that `Raft.read` returned.
         index: The read index: the read is linearizable once this index is applied.
     """
 
@@ -329,7 +330,7 @@ class ReadFailed:
     """A read timed out before it became ready.
 
     Attributes:
-        read: The number that `read` returned.
+        read: The number that `Raft.read` returned.
         reason: Why the read failed.
         leader: The leader, or None if the leader is unknown.
     """
@@ -441,7 +442,7 @@ class TransferOutcome(Enum):
 
 @frozen
 class TransferFinished:
-    """A leadership transfer, started by `transfer` or by `Config.priority_transfer`, has ended.
+    """A leadership transfer, started by `Raft.transfer` or `Config.priority_transfer`, has ended.
 
     Attributes:
         to: The ID of the server that was to become the leader.
@@ -456,14 +457,18 @@ class TransferFinished:
 class BacklogDrained:
     """This leader accepts proposals again, after it dropped a proposal for lack of capacity.
 
-    A leader drops a proposal if the proposal would take the leader's unapplied entries above
+    A leader that has unapplied entries drops a proposal that would take those entries above
     `Config.uncommitted_entries_max` or `Config.uncommitted_size_max`.
     """
 
 
 @frozen
 class QuiescenceChanged:
-    """This server stopped its timers because the cluster is idle (`quiescent`), or resumed them."""
+    """This server stopped its timers because the cluster is idle, or restarted the timers.
+
+    Attributes:
+        quiescent: True if the timers are now stopped.
+    """
 
     quiescent: bool
 

@@ -18,8 +18,8 @@ from typing import TypeVar
 INFINITY = 2**64 - 1
 """The result of `quorum_reached` for an empty voter set.
 
-The value exceeds every log index. An empty voter set therefore never lowers the result, which is
-the minimum over the two voter sets.
+`quorum_reached` takes the minimum over the new and the old voters. `INFINITY` exceeds every log
+index, so an empty voter set never lowers that minimum.
 """
 
 Value = TypeVar("Value", int, float)
@@ -98,7 +98,7 @@ def vote_result(
 
 
 def _majority_vote(votes: Mapping[str, bool], voters: Iterable[str]) -> VoteResult:
-    """Return whether the election is won, lost or pending among `voters`; won if there are none."""
+    """Return the election's result among `voters`. An empty voter set gives `WON`."""
     answers = list(map(votes.get, voters))
     if not answers:
         return _WON
