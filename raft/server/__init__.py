@@ -1,6 +1,7 @@
 """The internals of one server: the Raft algorithm, with one module for each part.
 
-The modules are listed in a suggested reading order. Numbers are sections of the Raft paper.
+The modules are listed in a suggested reading order. Numbers in parentheses are sections of the Raft
+paper, or of Ongaro's dissertation where noted.
 
 - `core`: the state of figure 2, which all modules share; `log`: the log entries.
 - `server`: the rules for servers, message dispatch, and the construction of the components.
@@ -10,7 +11,7 @@ The modules are listed in a suggested reading order. Numbers are sections of the
 - `succession`: when a leader steps down voluntarily; `message_size`: message size limits.
 - `snapshot_sending`, `snapshot_receiving`: snapshot transfer to followers that need compacted
   entries (7).
-- `streaming`: when the file of a streamed snapshot may be deleted.
+- `streaming`: when to delete the file of a snapshot that is stored on disk instead of in memory.
 - `durability`: what must be on disk before a message is sent; `applying`: delivery to the
   application, and when a configuration takes effect; `restoring`: the state after a restart.
 - `reads`: linearizable reads (8; dissertation 6.4); `rounds`: the heartbeat rounds and leases that

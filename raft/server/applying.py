@@ -7,18 +7,16 @@ state is never ahead of its log.
 
 A configuration takes effect when its entry is delivered. Quorums of consecutive configurations
 overlap, so an election is unsafe only if the candidate's configuration is at least two changes out
-of date. No such candidate can win an election. Consider two consecutive configuration entries, an
-earlier and a later one, neither of which has taken effect on the candidate:
-- a leader appends a configuration only after the previous configuration is committed and has taken
-  effect on the leader;
-- the message that carries the later configuration entry therefore also reports the earlier
-  configuration as committed. The receiver stores the later entry and the commit index in the same
-  `Persist`;
-- no server campaigns or becomes leader while a configuration that it knows to be committed has not
-  taken effect;
-- so a candidate that is two changes behind lacks the later entry. The quorum that committed that
-  entry overlaps the candidate's quorum. A server in both quorums has a more up-to-date log than the
-  candidate, and therefore denies its vote.
+of date. No such candidate can win an election. Let A and B be the first two committed configuration
+entries that have not taken effect on the candidate, with A before B.
+
+1. A leader appends B only after A is committed and has taken effect on that leader.
+2. Any message that carries B therefore also reports A as committed. The receiver stores B and the
+   commit index in the same `Persist`.
+3. A server that knows A to be committed does not campaign or become leader until A has taken
+   effect. The candidate's log therefore cannot contain B.
+4. The quorum that committed B overlaps the candidate's quorum. A server in both quorums has a more
+   up-to-date log than the candidate, and therefore denies its vote.
 
 Source: Raft paper 5.3 (commit and last applied); etcd-io/raft for activating a configuration when
 it is applied. Deviation: the dissertation (4.1) activates a configuration as soon as the entry is
@@ -79,7 +77,7 @@ class Applying:
         self.apply()
 
     def apply(self) -> None:
-        """Queue for the application the entries that are committed and locally durable."""
+        """Queue the committed, locally durable entries for delivery to the application."""
         core, durability = self._core, self._durability
         upto, applied = core.commit, core.applied
         if upto > durability.index:  # noqa: PLR1730  # hot path: avoids a call of `min`

@@ -4,9 +4,9 @@ This module holds the output queue, the time and the current leader, but no prot
 
 The queue holds finished outputs and deferred outputs ("intents"). An intent is a function and its
 argument. `poll` calls the function, which builds the output from the current state, or returns None
-if the output is no longer needed. The function of an intent that builds a message must set the
-message's cluster ID. For a message that was queued as a finished output, `poll` sets the cluster
-ID.
+if the output is no longer needed. If the function builds a message, the function must also set the
+message's cluster ID. `poll` sets the cluster ID only in messages that were queued as finished
+outputs.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ Intent: TypeAlias = tuple[Callable[[Any], Output | None], Any]
 
 
 class Core:
-    """The state that the components of one server, such as election and replication, share.
+    """The state shared by one server's components, such as `Elections` and `Replication`.
 
     Names in parentheses are from figure 2 of the Raft paper.
 
@@ -37,7 +37,7 @@ class Core:
         id: This server's ID.
         config: The server's settings.
         rng: This server's private random number generator.
-        now: The latest time of any input, in seconds. It never decreases.
+        now: The greatest `now` that was passed with any input, in seconds. It never decreases.
         term: The current term (currentTerm). Persistent.
         voted_for: The candidate that this server voted for in `term`, or None (votedFor).
             Persistent.

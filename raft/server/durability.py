@@ -10,14 +10,14 @@ the followers write in parallel.
 
 A write that was issued before a log truncation does not make any entry at the truncated indexes
 durable. If an entry with the same index and term is appended again, the entry is durable only when
-the new write completes. Otherwise, the completion of the old write could be mistaken for the
-completion of the new write (an ABA problem).
+the new write completes. Without this rule, the completion of the old write could be mistaken for
+the completion of the new write (an ABA problem).
 
 Source: Raft paper figure 2 ("updated on stable storage before responding"); dissertation 10.2.1;
 etcd-io/raft's asynchronous storage writes. Deviation: in that asynchronous mode, etcd-io/raft can
-send a vote request before the log that the request describes is durable. If such a candidate
-crashes and loses the unwritten entries, it can be elected although it lacks entries that its voters
-have.
+send a vote request before the log that the request describes is durable. Such a candidate could
+crash, lose its unwritten term and entries, and campaign again in the same term. Delayed votes for
+its first request could then elect it, although it now lacks entries that the voters have.
 """
 
 from __future__ import annotations
@@ -134,7 +134,7 @@ class Durability:
 
     @property
     def compaction_size(self) -> int:
-        """The size in bytes of the snapshot from `compact` that is being written; 0 if none is."""
+        """The size in bytes of this server's own snapshot while it is being written, or else 0."""
         seq, size = self._compaction
         return size if seq > self._confirmed else 0
 

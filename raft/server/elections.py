@@ -36,7 +36,7 @@ NO_REFUSAL, NOT_A_MEMBER = Refusal.NONE, Refusal.NOT_A_MEMBER
 
 
 class Elections:
-    """Campaigns after an election timeout, and votes for other candidates.
+    """Starts an election after an election timeout, and responds to other servers' vote requests.
 
     Args:
         core: The state that all components share.
@@ -80,12 +80,14 @@ class Elections:
     def become_follower(self, term: int, leader: str | None, cause: Cause) -> None:
         """Become a follower in `term`; `leader` is that term's leader, or None if unknown.
 
-        The election timer restarts with a new random timeout, even if the later term came from a
-        candidate that this server does not vote for. This behaviour matches etcd. In the paper, the
-        timer keeps running unless the server grants its vote. Restarting the timer gives the new
-        term's candidate time to win, and makes candidates that split the last vote choose new
-        timeouts. Each restart also postpones this server's own campaign. `Config.pre_vote` limits
-        that delay, because a candidate must then win a pre-vote before it starts a new term.
+        The election timer restarts with a new random timeout. As in etcd, the timer restarts even
+        if this server learned `term` from a candidate and denies that candidate its vote. In the
+        Raft paper, a denied vote leaves the timer running.
+
+        Restarting the timer gives the candidate time to win. After a split vote, the restart also
+        gives the former candidates new timeouts. The drawback is that a candidate that cannot win
+        may repeatedly postpone this server's own campaign. `Config.pre_vote` limits this problem,
+        because a candidate must then win a pre-vote before it starts a new term.
         """
         core = self._core
         if core.role is LEADER:
@@ -193,7 +195,10 @@ class Elections:
         )
 
     def next_timeout(self) -> float | None:
-        """Return when the election timeout expires; None if quiescent or unable to campaign."""
+        """Return the time at which the election timeout expires.
+
+        Return None if this server is quiescent or may not start an election.
+        """
         core = self._core
         if core.quiescent or not self.is_promotable:
             return None
