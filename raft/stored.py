@@ -104,7 +104,7 @@ class SnapshotChunk:
 
 
 class _NotTheState(bytes):
-    """A reference to a snapshot file, which must not be mistaken for the application's state.
+    """A reference to a snapshot file. The reference must not be used as the application's state.
 
     Calling `bytes()` on the reference raises an exception.
     """
@@ -117,7 +117,7 @@ class _NotTheState(bytes):
 
 @frozen
 class Snapshot:
-    """The application's state after applying a prefix of the log, which the snapshot replaces.
+    """The application's state as of one log index. A snapshot replaces the log up to that index.
 
     Attributes:
         index: Last index that the snapshot covers.
@@ -163,8 +163,8 @@ class Stored:
 
     The state is the combined result of all durable `Persist`s: the last hard state, the last
     snapshot, and the entries. The entries of a later `Persist` replace all existing entries at or
-    after that `Persist`'s `entries.first_index`. Entries up to the snapshot's index may be left
-    out.
+    after that `Persist`'s `entries.first_index`. A `Persist` can also delete entries with
+    `truncate_from`. Entries up to the snapshot's index may be left out.
 
     Attributes:
         hard_state: Term, vote and commit index.

@@ -1,4 +1,4 @@
-"""Requests to add a server to the cluster or to remove a server.
+"""Handling of membership requests, which add a server to the cluster or remove a server.
 
 Any server except a witness can submit these requests. If `Settings.forwarding` is false, only the
 leader can. A request is retried when the leader changes.
@@ -44,7 +44,7 @@ _NONCE_BYTES = 8
 
 @frozen
 class Goal:
-    """The target of a membership request.
+    """The outcome that a membership request asks for.
 
     If `is_member` is true, `server` is to become a voter. Otherwise, `server` is to be removed from
     the cluster.

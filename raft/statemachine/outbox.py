@@ -9,7 +9,7 @@ from raft.raft import Raft
 
 
 class Outbox:
-    """The entries that this server proposes or forwards, and retries until `discard` is called.
+    """Proposes or forwards entries, and retries each entry until `discard` is called for it.
 
     Attributes:
         due: When `handle_timeout` must be called next; infinite if no retry is scheduled.

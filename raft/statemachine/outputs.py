@@ -1,8 +1,9 @@
 """The outputs that a replicated state machine adds to the outputs of `Raft`.
 
-A task is work for the application. The driver runs the tasks in order, on any thread, and reports
-each with `finished`. `RequestCompleted` and `RequestFailed` report the outcomes of requests. For
-speed, `Apply`, `Query` and `RequestCompleted` are not frozen; treat them as immutable.
+A task is work for the application. The driver runs the tasks in order, on any thread, and passes
+each task's result to `ReplicatedStateMachine.finished`. `RequestCompleted` and `RequestFailed`
+report the outcomes of requests. For speed, `Apply`, `Query` and `RequestCompleted` are not frozen;
+treat them as immutable.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ class TakeSnapshot:
     Attributes:
         index: The last log index that the snapshot must cover. The preceding tasks have brought the
             application's state to exactly this index, unless the application stores its own state
-            durably and is already past this index. `Applier.run` then skips the snapshot.
+            durably and is already past this index. In that case, `Applier.run` skips the snapshot.
     """
 
     index: int

@@ -43,8 +43,8 @@ class Settings:
         request_timeout: Seconds for which `submit` retries a command before the request fails.
         membership_timeout: Seconds after which an `add_server` or `remove_server` request fails.
             The timeout includes the time that a new server needs to catch up.
-        requests_max: Maximum number of pending requests of each kind: commands, queries and
-            membership changes.
+        requests_max: Maximum number of pending requests of each kind: submitted commands, queries
+            and membership changes. Requests passed to `execute` are not counted.
         unapplied_max: Maximum number of committed entries that may wait for a slow application.
             Above this limit, a leader rejects new commands and a follower ignores `AppendEntries`
             messages, until the backlog is within the limit again.

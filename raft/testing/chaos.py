@@ -64,9 +64,12 @@ TOLD = 60
 class Chaos:
     """One simulation run with random faults and client requests.
 
+    The run is a sequence of random steps, such as a proposal, a crash or a partition.
+
     Attributes:
         seed: The seed that determines the whole run.
-        mix: The run's parameters (settings, fault rates and step weights), generated from the seed.
+        mix: The run's parameters (settings, fault rates, and the frequency of each kind of step),
+            generated from the seed.
         cluster: The cluster under test.
         told: A log of the run's most recent steps and their results. The log includes the servers'
             outputs if the constructor's `tell` is true.
@@ -475,7 +478,7 @@ class Chaos:
         return [name for name in self.cluster.names if name not in members]
 
     def _dead(self) -> set[str]:
-        """Choose crashed servers not to restart, such that the others can still elect a leader."""
+        """Choose which crashed servers stay down. The other servers can still elect a leader."""
         dead: set[str] = set()
         if self._rng.random() < 0.5:
             for name in self.cluster.names:
@@ -500,7 +503,7 @@ class Chaos:
         return True
 
     def _check_liveness(self) -> None:
-        """Check that the healed cluster commits, and finishes all reads and forwarded proposals."""
+        """Check that the healed cluster commits entries, and that no request remains pending."""
         cluster, config = self.cluster, self.mix.config
         # A real driver calls `wake` when a broken connection is re-established.
         for name in cluster.machines:
