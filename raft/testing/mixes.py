@@ -61,7 +61,7 @@ class Mix:
 
     Attributes:
         theme: A key of `THEMES`, which determines the kinds of step that are most frequent.
-        config: The settings of every server. Only the election priority is chosen separately for
+        config: The initial settings of the servers. The election priority is chosen separately for
             each server.
         voters: Number of initial voters.
         spares: Number of servers that start outside the cluster and may be added by a membership

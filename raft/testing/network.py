@@ -20,7 +20,7 @@ Action = Callable[..., object]
 
 
 def nearest(word: str, words: Iterable[str]) -> str:
-    """Return the suffix for an error about an unknown word, suggesting the closest of `words`."""
+    """Return a hint for an error message, suggesting the item of `words` closest to `word`."""
     known = [each for each in words if not each.startswith("_")]
     found = get_close_matches(word, known, 1, 0.5)
     return (
@@ -37,7 +37,7 @@ def check_span(seconds: tuple[float, float], name: str) -> None:
 
 
 def check_kind(kind: type) -> None:
-    """Raise TypeError if `kind` is not a class, because no event in a trace could match it."""
+    """Raise TypeError unless `kind`, the type of event to search for, is a class."""
     if not isinstance(kind, type):
         raise TypeError(f"kind must be the class of the events, not {kind!r}")
 
@@ -58,7 +58,8 @@ class Network:
         machines: The running state machines by name, including paused state machines.
         latency: Minimum and maximum time in seconds that a packet takes.
         buffer: Maximum number of inputs buffered for a paused state machine. Further inputs are
-            dropped, as when a socket's buffer is full. `held` can exempt a call from this limit.
+            dropped, as when a socket's buffer is full. This limit does not apply to calls queued
+            with `held(..., lossy=False)`.
         watched: Whether `stepped` is called after each input.
     """
 
@@ -108,7 +109,9 @@ class Network:
             self.witness(name, kind, fields)
 
     def expect(self, *names: str, running: bool = False) -> None:
-        """Check that each name belongs to a node that was started and, if `running`, is running.
+        """Check that each name belongs to a node that was started.
+
+        If `running` is true, also check that each node is currently running.
 
         Raises:
             ValueError: A name is unknown, or its node is not running although `running` is set. The

@@ -175,9 +175,9 @@ class Asked:
 class Run:
     """Applies steps to a cluster, and records the responses that its clients get.
 
-    If a call returns a request number, its response is the event whose `request` attribute equals
-    that number and that has an `answer` attribute. Responses are read from the cluster's trace, so
-    the cluster must record a trace.
+    A response is an event with the attributes `request` and `answer`. The response belongs to the
+    call that returned the number in `request`. Responses are read from the cluster's trace, so the
+    cluster must record a trace.
 
     Args:
         cluster: A simulated cluster whose nodes have been started.
@@ -267,9 +267,10 @@ class Compact:
 
 @frozen
 class CrashSoon:
-    """A step that schedules the server `name` to crash after `outputs` more outputs.
+    """A step that schedules a crash of the server `name`.
 
-    The step does not wait for the crash or advance the virtual clock.
+    `outputs` is the number of outputs that the server emits before it crashes. The step does not
+    wait for the crash or advance the virtual clock.
     """
 
     name: str

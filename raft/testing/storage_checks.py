@@ -283,8 +283,8 @@ def entries_replace_everything_from_their_first_index_on(open_storage: Open) -> 
 def a_truncation_removes_the_tail(open_storage: Open) -> None:
     """Check that a `Persist` removes the entries at or after its `truncate_from` index.
 
-    The truncation applies whether or not the `Persist` has new entries, and precedes appending
-    them.
+    The truncation applies whether or not the `Persist` has new entries, and happens before any new
+    entries are appended.
     """
     state = HardState(2)
     _writes(
