@@ -104,14 +104,15 @@ class Cluster(Network):
             check_every: The number of inputs that a server handles between two runs of the
                 expensive invariant checks; 0 disables the expensive checks.
             application: Creates a server's application each time the server starts.
-            make_disk: Creates a server's disk from a random number generator; `Disk` if None.
+            make_disk: Called with a random number generator to create each server's disk. If None,
+                each server gets a plain `Disk`.
             view: Returns the `Raft` inside a custom state machine.
             on_output: Called with the server's name and each output, before the output is
                 processed.
             on_input: Called before each input, with the server's name, the method name and the
-                arguments. `handle_timeout` is reported only when a paused server resumes. For an
-                input from `call`, the method name is "command" and the arguments are the pair
-                `(method, args)`.
+                arguments. Calls of `handle_timeout` are omitted, except when a paused server
+                resumes. For an input from `call`, the method name is "command" and the arguments
+                are the pair `(method, args)`.
             streaming: Whether snapshots are stored in files and transferred in chunks, instead of
                 being held in memory. `make` receives the files as `Birth.snapshots`.
         """
@@ -372,8 +373,8 @@ class Cluster(Network):
         while there is no leader.
 
         Raises:
-            InvariantBroken: No leader was elected, or `name` did not become the leader, in `within`
-                seconds.
+            InvariantBroken: After `within` seconds, there is still no leader, or `name` is still
+                not the leader.
         """
         if not self.names:
             raise ValueError("there are no servers yet: call `start(3)`")

@@ -19,7 +19,7 @@ from raft.wal.streaming import SnapshotFiles
 
 @frozen(kw_only=True)
 class Birth:
-    """The argument of `Cluster`'s `make` function, which creates a server's `Raft` or wrapper.
+    """The values that `Cluster` passes to `make`, the function that creates a state machine.
 
     Attributes:
         name: The server's id.
@@ -43,8 +43,8 @@ class Application(Protocol):
 
     The simulator compares the results of `apply` between servers. After each batch of entries, the
     simulator also compares the application's `digest` attribute, if there is one. An application
-    whose `apply` returns None should have a `digest`, because otherwise an incomplete snapshot goes
-    unnoticed.
+    whose `apply` returns None should have a `digest`. Otherwise the simulator cannot detect a
+    snapshot that omits part of the state.
     """
 
     def apply(self, index: int, payload: bytes) -> object:
@@ -132,7 +132,7 @@ class Clock:
         return self._shared + (local - self._local) / self.rate
 
     def set_rate(self, rate: float, now: float) -> None:
-        """Change the clock's rate to `rate` from the simulation time `now` on."""
+        """Change the clock's rate to `rate`, starting at the simulation time `now`."""
         self._local, self._shared, self.rate = self.local(now), now, rate
 
 

@@ -1,7 +1,7 @@
 """The invariants of a cluster of Raft servers.
 
 The simulator runs most of these checks after every step, and the expensive ones periodically (see
-`EVERY`). The checks are incremental, so their cost does not grow with the log.
+`EVERY`). The checks after each step are incremental, so their cost does not grow with the log.
 
 The checks that compare logs are exact but cheap, because they share one table. For each (index,
 term), the table holds the log entry and the term of the preceding entry. If every log agrees with
@@ -95,7 +95,7 @@ class Invariants:
     | `outcomes` | an entry that was reported as lost is never committed |
     | `reads` | a read sees every entry that any server applied before the read began |
     | `progress` | match indexes stay within the followers' durable logs; in-flight limits hold |
-    | `outbox` | a vote or log entry is durable before a message that reports it is sent |
+    | `outbox` | votes are durable before they are sent, and entries before they are acknowledged |
     | `mutation` | a message is not modified after it is sent |
     | `busy` | after `handle_timeout`, the next deadline is in the future |
     | `bounded` | a step has a bounded number of outputs; `Persist.seq` numbers are consecutive |
@@ -105,7 +105,7 @@ class Invariants:
     """
 
     def __init__(self, *, every: int = EVERY) -> None:
-        """Create a checker that runs expensive checks every `every` steps, or never if 0."""
+        """Create a checker. `every` is the number of steps between expensive checks; 0 for none."""
         self.every = every
         #: The leader of each term: its name and the sequence number of its process (`Host.life`).
         self.leaders: dict[int, tuple[str, int]] = {}
