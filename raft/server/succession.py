@@ -1,4 +1,4 @@
-"""Detects when a leader should hand over leadership because of its disk or its priority.
+"""Detects when a leader should hand over leadership to a follower.
 
 At every heartbeat, the leader checks whether its disk has stalled, and whether a follower has a
 higher election priority.
@@ -81,7 +81,7 @@ class Preference:
         )
 
     def successor(self, peers: Iterable[Progress]) -> str | None:
-        """Return the follower to transfer leadership to now, or None."""
+        """Return the ID of the follower that should now become the leader, or None."""
         core = self._core
         timeout = core.config.election_timeout
         best: Progress | None = None

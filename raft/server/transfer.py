@@ -25,7 +25,7 @@ class Transfer:
         self.to: str | None = None
 
     def begin(self, to: str) -> None:
-        """Begin a transfer to `to`, replacing any pending transfer."""
+        """Begin a transfer whose target is the server `to`, replacing any pending transfer."""
         self.end(TransferOutcome.REPLACED)
         self.to = to
         self._due = self._core.now + self._core.config.transfer_limit
@@ -37,7 +37,7 @@ class Transfer:
             self.to = None
 
     def leader_changed(self, leader: str | None) -> None:
-        """End the pending transfer if `leader` is not None.
+        """End the pending transfer if a new leader is known, that is, if `leader` is not None.
 
         The outcome is `COMPLETED` if `leader` is the transfer's target, and `STEPPED_DOWN`
         otherwise.

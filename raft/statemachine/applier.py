@@ -33,7 +33,7 @@ class Application(Protocol):
     - `snapshot_chunks() -> Iterable[bytes]` and `restore_chunks(chunks: Iterator[bytes]) -> None`
       replace `snapshot` and `restore` for a state that is larger than memory. Such a state also
       needs a `raft.wal.StreamingStorage`; otherwise the chunks are joined in memory.
-      `restore_chunks` may receive the bytes split differently than `snapshot_chunks` yielded them.
+      Chunk boundaries are not preserved between `snapshot_chunks` and `restore_chunks`.
       If the file of a streamed snapshot is damaged, the iterator `chunks` raises an exception
       before yielding its last chunk.
     """

@@ -1,4 +1,4 @@
-"""A replicated state machine that runs its application's tasks on the driver's thread."""
+"""A replicated state machine that calls its application directly, on the driver's thread."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ class InlineStateMachine(ReplicatedStateMachine):
 
     Use this class if applying commands and taking or restoring snapshots take much less time than
     an election timeout. `poll` calls the application, so `poll` propagates the application's
-    exceptions. A finished task can start a timer, so call `next_timeout` after `poll`.
+    exceptions. However, an exception from the application's `query` method only fails that query. A
+    finished task can start a timer, so call `next_timeout` after `poll`.
 
     Args:
         application: The application; see `Application`.

@@ -1,6 +1,7 @@
 """The replicated state machine, which connects the log of a `Raft` to an application.
 
-The state machine emits tasks for the application in log order, decides when to take a snapshot, and
+The state machine emits tasks in log order. A task is work for the application, such as applying
+commands or restoring a snapshot. The state machine also decides when to take a snapshot, and
 matches requests to results. The state machine never calls the application itself, and has no
 sockets, clock, threads or disk.
 
@@ -77,11 +78,11 @@ class ReplicatedStateMachine:
 
     The driver, which is the code that performs the I/O, takes outputs from `poll`. The driver sends
     each `SendMessage`. The driver writes each `Persist` to disk, and calls `persisted` once the
-    write is durable. The driver also runs the `Task` outputs in order, and calls `finished` after
-    each task. Every call that returns a request number leads to one `RequestCompleted` or
-    `RequestFailed`. `poll` also returns the events of `Raft`, which the driver may ignore. If
-    snapshots are streamed, the driver must respond to each `SnapshotChunkRequested` by calling
-    `snapshot_chunk_read`.
+    write is durable. A `Task` output is work for the application. The driver runs the tasks in
+    order with `Applier.run`, and calls `finished` after each task. Every call that returns a
+    request number leads to one `RequestCompleted` or `RequestFailed`. `poll` also returns the
+    events of `Raft`, which the driver may ignore. If snapshots are streamed, the driver must
+    respond to each `SnapshotChunkRequested` by calling `snapshot_chunk_read`.
 
     Args:
         id: The server's id. A server that lost its disk must use a new id.
@@ -100,7 +101,7 @@ class ReplicatedStateMachine:
 
     Attributes:
         raft: The server's `Raft`, from which you can read state such as `leader` and `status()`.
-            Never call its `poll`, `propose`, `forward`, `read` or `compact`.
+            Never call its `poll`, `propose`, `propose_many`, `forward`, `read` or `compact`.
         settings: The snapshot policy, timeouts and limits.
         now: The largest `now` argument that has been passed to any method, in seconds.
     """
@@ -235,12 +236,12 @@ class ReplicatedStateMachine:
         self._follow_leader()
 
     def unreachable(self, peer: str, now: float) -> None:
-        """Report that the connection to a peer failed; optional, see `Raft.unreachable`."""
+        """Report a failed connection to a peer. This call is optional; see `Raft.unreachable`."""
         self.raft.unreachable(peer, self._clock(now))
         self._follow_leader()
 
     def reachable(self, peer: str, now: float) -> None:
-        """Report that a peer is reachable again; optional, see `Raft.reachable`."""
+        """Report that a peer is reachable again. This call is optional; see `Raft.reachable`."""
         self.raft.reachable(peer, self._clock(now))
 
     def quiesce(self, now: float) -> bool:
@@ -298,12 +299,12 @@ class ReplicatedStateMachine:
     # --- requests
 
     def submit(self, command: bytes, now: float, *, context: Any = None) -> int:
-        """Submit a command for the servers to execute. Each server executes it at most once.
+        """Submit a command for the servers to execute. The command takes effect at most once.
 
-        Any server accepts commands, unless `Settings.forwarding` is false. At a witness, however,
-        the request fails. The server forwards the command to the leader and retries until
-        `Settings.request_timeout` expires. Commands that are pending at the same time may be
-        executed in any order.
+        Any server accepts commands, unless `Settings.forwarding` is false. The server forwards the
+        command to the leader and retries until `Settings.request_timeout` expires. The request
+        fails if this server is a witness, which is a voter without application state. Commands that
+        are pending at the same time may be executed in any order.
 
         Args:
             command: The argument of the application's `apply`.
@@ -418,8 +419,9 @@ class ReplicatedStateMachine:
     ) -> int:
         """Add a server as a learner, and promote it to a voter once it has caught up.
 
-        Any server accepts the request, unless `Settings.forwarding` is false. At a witness,
-        however, the request fails. The request completes when `server` is a voter.
+        Any server accepts the request, unless `Settings.forwarding` is false. The request completes
+        when `server` is a voter. The request fails if this server is a witness, which is a voter
+        without application state.
 
         Args:
             server: The id of the new server, or of a member whose address or metadata is to change.
@@ -440,8 +442,8 @@ class ReplicatedStateMachine:
     def remove_server(self, server: str, now: float, *, context: Any = None) -> int:
         """Remove a server from the cluster, and return the request number.
 
-        Any server accepts the request, unless `Settings.forwarding` is false. At a witness,
-        however, the request fails.
+        Any server accepts the request, unless `Settings.forwarding` is false. The request fails if
+        this server is a witness, which is a voter without application state.
         """
         return self._request_membership(Goal(server, False), context, now)
 
@@ -491,7 +493,7 @@ class ReplicatedStateMachine:
         return evolve(config, forwarding=True) if self.settings.forwarding else config
 
     def _clock(self, now: float) -> float:
-        """Advance `self.now` to `now`, but never backward, and return `self.now`."""
+        """Set `self.now` to `now` if `now` is later, and return `self.now`."""
         if type(now) is not float or not self.now <= now <= TIME_MAX:
             now = max(self.now, check_time(now))
         self.now = now
