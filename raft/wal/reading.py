@@ -39,8 +39,8 @@ def read_log(disk: Files, *, trailing: int = 1024) -> LogContents:
 
     Args:
         disk: The directory with the files.
-        trailing: Number of entries to keep in the log although the snapshot covers them, so that a
-            slow follower can catch up without a snapshot.
+        trailing: How many of the last entries that the snapshot covers also remain in the log. A
+            slow follower can use these entries to catch up without a snapshot.
 
     Raises:
         WalDamaged: Data that was durable is missing or unreadable.
@@ -72,8 +72,8 @@ def salvage(disk: Files) -> Stored:
 
     Acknowledged entries and votes may be missing from the result. Use this function only when no
     intact server or backup is left. Then start a new cluster from the result with
-    `Raft.unsafe_force_configuration`. The files are not changed. The result is empty if neither a
-    snapshot nor the log's entries from index 1 can be read.
+    `Raft.unsafe_force_configuration`. The files are not changed. The result is empty if no
+    snapshot can be read and the log cannot be read from index 1.
 
     Raises:
         WalForeign: A segment belongs to another log, was renamed, or has the format of a later

@@ -3,17 +3,19 @@
 This module defines the format. `raft.wal.writer` manages segments, and `raft.wal.recovery` reads
 the segments.
 
-A segment is a file that contains a preamble, a record with the current hard state and snapshot
-marker (the snapshot's metadata), and then one record for each `Persist`. A large `Persist` is split
-into several records. Every record contains its own number, and the number of the last record that
-was durable at the time of writing. The number of the last durable record lets recovery distinguish
-corruption from a torn tail, which is a last write that a crash interrupted. An unreadable record
-counts as corruption if a later record or the watermark file shows that the unreadable record was
-durable, and as a torn tail otherwise.
+A segment is a file that contains a preamble and then a sequence of records. The first record
+repeats the current hard state and the snapshot marker (the snapshot's metadata). After that, each
+`Persist` is written as one record, or as several records if the `Persist` is large.
+
+Every record contains its own number, and the number of the last record that was durable at the time
+of writing. The number of the last durable record lets recovery distinguish corruption from a torn
+tail, which is a last write that a crash interrupted. An unreadable record counts as corruption if a
+later record or the watermark file shows that the unreadable record was durable. Otherwise, the
+unreadable record counts as a torn tail.
 
 Checksums are seeded with the log's random ID, the segment number and the record's byte offset.
-Recovery therefore accepts neither an entry's payload that looks like a record, nor an old record in
-a reused or misplaced disk block.
+A record is therefore valid only at the position where it was written. Recovery does not mistake an
+entry's payload for a record, and does not accept an old record in a reused or misplaced disk block.
 
 Rules for extending the format:
 - add optional elements at the end of a body or of a snapshot's marker. Earlier releases ignore
@@ -80,7 +82,7 @@ class RecordKind(IntEnum):
     PERSIST = 2
     """One `Persist`, or one part of a `Persist` whose entries exceed `SPLIT_BYTES`."""
     MARK = 3
-    """A record without a body, which only reports the number of the last durable record."""
+    """A record that has no body. Its only purpose is to report the last durable record's number."""
 
 
 RECORD_KINDS = frozenset(RecordKind)

@@ -63,8 +63,8 @@ class Recovered:
             data: The snapshot's data; None only if there is no snapshot.
             applied: Index up to which the application's own state is durable; 0 if the application
                 has no durable state.
-            trailing: Number of entries to keep in the log although the snapshot covers them, so
-                that a slow follower can catch up without a snapshot.
+            trailing: How many of the last entries that the snapshot covers also remain in the log.
+                A slow follower can use these entries to catch up without a snapshot.
 
         Raises:
             SnapshotMissing: `data` does not match the snapshot that the log refers to.

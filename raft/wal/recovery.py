@@ -1,8 +1,8 @@
 """Recovering a server's state from the bytes of the write-ahead log.
 
 This module parses the log's segment files incrementally, and distinguishes a torn tail from
-corruption. The driver passes the file contents to the parser, segment by segment; `raft.wal.replay`
-applies the records.
+corruption. The caller passes the file contents to `Recovery`, one segment at a time.
+`raft.wal.replay` applies the parsed records.
 
 An unreadable record is called a hole. Records after a hole in the same segment are not replayed;
 they are only searched for proof that the hole was once durable. If such proof exists, the log is
@@ -40,7 +40,7 @@ from raft.wal.replay import Replay
 from raft.wal.watermark import last_watermark
 
 FIRST_SEGMENT_BYTES: Final = PREAMBLE_BYTES + HEADER_BYTES + len(encode_body(Body(HardState())))
-"""Size in bytes of a new log's first segment with only its preamble and its first record."""
+"""Initial size in bytes of a new log's first segment: the preamble plus the first record."""
 
 
 class Recovery:
@@ -199,7 +199,7 @@ class Recovery:
         return self._hole is None or self._wants_segment_record
 
     def _open_hole(self) -> None:
-        """Record that the record at the current position is unreadable.
+        """Mark the record at the current position as unreadable.
 
         The rest of the segment is not replayed, but only searched for proof that the unreadable
         record was once durable.

@@ -33,8 +33,8 @@ class WalStorage:
         disk: The directory with the files.
         log_id: 16 random bytes, for a new log; an existing log keeps its ID.
         segment_bytes: Size in bytes at which a segment file is full and a new segment is started.
-        trailing: Number of entries to keep in the log although the snapshot covers them, so that a
-            slow follower can catch up without a snapshot.
+        trailing: How many of the last entries that the snapshot covers also remain in the log. A
+            slow follower can use these entries to catch up without a snapshot.
 
     Raises:
         WalDamaged: Data that was durable is missing or unreadable (`WalCorrupted`,
