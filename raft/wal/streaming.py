@@ -1,8 +1,8 @@
 """Snapshots as files that are written, stored, sent and restored in chunks.
 
-This module manages the snapshot files of a directory. The Raft log, which any `LogStorage` may
-store, keeps only a reference to the current snapshot's file. A file is durable before the log
-refers to it, and is never deleted while the log refers to it. A crash can therefore leave
+This module manages the snapshot files of a directory. The Raft log is stored separately, by any
+`LogStorage`, and contains only a reference to the current snapshot's file. A file is durable before
+the log refers to it, and is never deleted while the log refers to it. A crash can therefore leave
 unreferenced files, but never a reference to a missing file.
 """
 
@@ -172,7 +172,7 @@ class SnapshotFiles:
             disk.sync_directory()
 
     def delete_obsolete(self, persists: Iterable[Persist]) -> None:
-        """Delete the snapshot files that `persists` list in `obsolete_files`.
+        """Delete the snapshot files that are named in the `obsolete_files` of each `Persist`.
 
         Call this method after writing `persists` to the log.
         """

@@ -1,4 +1,4 @@
-"""The watermark: a record, outside the segments, of how far the log is durable.
+"""Watermarks, which store the number of the last durable log record outside the log's segments.
 
 A log whose last segment was truncated, deleted or replaced by an older copy looks exactly like a
 log whose last write was torn by a crash. Only information in a separate file, the watermark file,

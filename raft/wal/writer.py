@@ -1,4 +1,4 @@
-"""Encodes the write-ahead log for the driver to append, and reports segments to delete.
+"""Encodes the records of the write-ahead log, and determines which segments can be deleted.
 
 This module numbers the records and divides them into segments, but does no I/O. The driver names,
 writes and syncs the files according to the rules in `raft.wal`. `raft.wal.recovery` reads the log
@@ -44,7 +44,8 @@ class WalWriter:
         segment_bytes: Size of a segment, in bytes, at which `is_full` becomes true.
 
     Raises:
-        ValueError: `log_id` is missing for a new log, or is not 16 bytes.
+        ValueError: `log_id` is missing for a new log, or is not 16 bytes, or `segment_bytes` is
+            less than 1.
 
     Attributes:
         segment: Number of the segment to append to; 0 before the first `begin_segment`.
@@ -149,7 +150,9 @@ class WalWriter:
         return self._record(RecordKind.MARK, b"")
 
     def watermark(self) -> bytes:
-        """Return the bytes to append to the watermark file after `synced` (`raft.wal` rule 5).
+        """Return the bytes to append to the watermark file.
+
+        Call this method after each call of `synced`; see rule 5 of `raft.wal`.
 
         Raises:
             ValueError: No segment was begun, or `synced` was not called after `begin_segment`.

@@ -9,7 +9,7 @@ from shoal.errors import CannotStart
 
 
 def main(arguments: Sequence[str], program: str) -> int:
-    """Run one of Consul's commands; return its exit code."""
+    """Run a subcommand of `shoal consul`; return its exit code."""
     try:
         return run(arguments, program)
     except ModuleNotFoundError as missing:  # each command imports its modules when it runs

@@ -5,9 +5,9 @@ are not exported, and neither are the keys that they own.
 
 An import into a Shoal store advances the store's revision to the Unix time in microseconds, so that
 new fencing tokens are greater than all tokens that the source cluster issued. The import also
-advances the counters from which `Create(sequence="counter")` numbers new keys, so that new keys get
-higher numbers than the imported keys. The import prints a warning if it cannot advance the revision
-or a counter.
+advances the counters that `Create(sequence="counter")` uses, so that new sequential keys get higher
+numbers than the imported keys. The import prints a warning if it cannot advance the revision or a
+counter.
 
 etcd uses leases for both sessions and TTLs, so an export from etcd includes each key that has a
 lease, with the lease's TTL as `ttl`. An import into etcd drops the keys' flags and advances no
@@ -191,7 +191,7 @@ def _check_keys(puts: Iterable[Put]) -> None:
 
 
 async def _advance_counters(store: Client, keys: Iterable[str]) -> None:
-    """Advance each directory's sequence counter past the numeric suffixes of the imported keys.
+    """Advance each directory's sequence counter past the zero-padded suffixes of imported keys.
 
     A directory is a key's prefix up to the last slash. Sequential keys that are created later sort
     after the imported keys. Print a warning for the keys for which this order cannot be guaranteed.

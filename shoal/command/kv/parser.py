@@ -94,7 +94,7 @@ def add_store(parser: Parser) -> None:
 
 
 def store_url(text: str) -> str:
-    """Parse a store URL, or convert a member's `HOST:PORT` to a `shoal://` URL."""
+    """Validate and return a store URL; a member's `HOST:PORT` is converted to a `shoal://` URL."""
     if "://" not in text:
         return f"shoal://{format_address(address(text))}"
     try:
