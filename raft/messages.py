@@ -74,7 +74,7 @@ class _Message:
 
 
 class AppendEntries(Value):
-    """The leader's request to append entries. An empty request only checks that the logs match.
+    """The leader's request to append entries. An empty request still checks that the logs match.
 
     Attributes:
         prev_index: Index of the entry that precedes `entries`.

@@ -2,7 +2,7 @@
 
 A scenario is a list of steps from `raft.testing.steps`. By default, all faults stop after the last
 step, and the cluster must converge and become idle. This is the only module of the package that
-needs `hypothesis`, and no other module of the package imports it.
+needs `hypothesis`, and no other module of the package imports this module.
 
 To test a property of your own application:
 
@@ -10,8 +10,9 @@ To test a property of your own application:
     def test_my_application(scenario):
         play(scenario, Cluster(seed=1, application=MyApplication))
 
-If you pass `config=Config(trailing_entries=0)` to `Cluster`, lagging servers receive snapshots. The
-test then also calls `restore` on an application that already has state.
+If you pass `config=Config(trailing_entries=0)` to `Cluster`, a server that lags behind a log
+compaction receives a snapshot. The test then also calls `restore` on an application that already
+has state.
 
 >>> from hypothesis import find
 >>> from raft.testing import Cluster
@@ -174,7 +175,7 @@ def play(
 ) -> list[Asked]:
     """Run a scenario on a cluster, and return the `Call` steps with their responses.
 
-    `Propose` steps are not included in the result.
+    The result omits `Propose` steps, and calls that raised a `RaftError`.
 
     Args:
         scenario: The steps.

@@ -13,7 +13,7 @@ CommunityModules, put the trace in a TLA+ module that defines `TraceLog`, define
 that CommunityModules would provide, and remove the definitions that use `TLCGet`. In that setup, a
 trace is accepted if TLC reaches and executes the trace's last line.
 
-The specification lacks four features: pre-vote, check-quorum, commit indexes in vote messages, and
+The specification lacks pre-vote, check-quorum, commit indexes in vote messages, and
 joint configurations. `TlaTrace` disables pre-vote and check-quorum, and removes the commit indexes
 from vote messages; a traced run must not use joint configurations. Reads, leadership transfers and
 proposal forwarding are not traced. As in etcd, a received message is logged with the server's state
@@ -29,9 +29,9 @@ TLC also rejects a correct run if it contains something that the specification e
 - a crash during a write, because the specification treats pending writes as durable;
 - a restart with a lower commit index than before. The specification persists every commit index,
   but the Raft paper does not require the commit index to be persisted. To accept such a run, change
-  the specification's `Restart` to allow every `commitIndex` up to the durable commit index, with
-  the configuration as of that index;
-- a snapshot that is sent to a server. The specification excludes a snapshot for a server with
+  the specification's `Restart` to allow every `commitIndex` up to the durable commit index.
+  `Restart` must also restore the configuration as of the chosen index;
+- a snapshot that is sent to a server. The specification never sends a snapshot to a server that has
   committed entries. For any other server, the specification expects a response with the subtype
   "snapshot", but its `LoglineIsAppendEntriesResponse` matches no trace line with that subtype;
 - the last heartbeat to a removed member, which notifies the member of its removal.
@@ -97,8 +97,8 @@ class _Shown:
         configuration: The configuration in effect.
         vote: The last term in which the server voted for itself, and the `seq` of the `Persist`
             that stores that vote. The `seq` is 0 once the vote is durable.
-        writes: Maps the `seq` of each unsynced `Persist` that the server wrote as the leader to the
-            index of the last entry in that `Persist`.
+        writes: The unsynced `Persist`s that the server wrote as the leader. Each key is a `seq`,
+            and each value is the index of the last entry in that `Persist`.
     """
 
     __slots__ = ("commit", "configuration", "last_index", "life", "role", "term", "vote", "writes")

@@ -24,7 +24,7 @@ class WalDisk(Disk):
     Args:
         rng: The random generator that chooses the segment and sector sizes, and decides which
             unsynced data survives a crash.
-        trailing: Number of entries covered by the snapshot that are retained in the log.
+        trailing: Number of entries that the log retains although the snapshot covers them.
     """
 
     __slots__ = ("_bytes", "_driver", "_log_id", "_rng", "_segment_bytes")
@@ -80,6 +80,9 @@ class WalDisk(Disk):
         self._base = stored.entries.first_index - 1 if self._entries else covered
 
     def stored(self) -> Stored:
-        """Return the state from the WAL's last recovery, with the last checkpoint's `applied`."""
+        """Return the state from the log's last recovery.
+
+        `Stored.applied` is the applied index that the last call of `checkpoint` saved.
+        """
         stored = self._driver.load()
         return evolve(stored, applied=self.applied)

@@ -28,9 +28,9 @@ for recovery to be correct after a crash at any moment:
 6. At startup, pass the watermark file and all segments, in order, to `Recovery`. Before creating
    the `Raft`, sync every file that was read, because `Raft` treats all recovered data as durable.
    Then begin a new segment. Never append to, truncate or repair an old segment.
-7. Delete only the segments that `release` returned, oldest first, and sync the directory after each
-   deletion. Otherwise, a crash could undo the deletion of an older segment but not of its
-   successor, and leave a gap in the log.
+7. Delete only the segments that `WalWriter.release` returned, oldest first, and sync the directory
+   after each deletion. Otherwise, a crash could undo the deletion of an older segment but not of
+   its successor, and leave a gap in the log.
 8. Stop at the first write or sync error, and reopen the log with `Recovery`. Never retry a failed
    sync, because the system may have dropped the data, and the retry may succeed without writing the
    data.

@@ -15,7 +15,7 @@ from raft.stored import SnapshotData
 class Files(Protocol):
     """The files of one directory, to which no other process writes.
 
-    Every operation is complete when it returns, and raises an exception if it fails. After a
+    Every operation is synchronous, and raises an exception if it fails. After a
     failure, the log must be reopened.
     """
 

@@ -5,9 +5,9 @@ one record that belongs to one group. A record holds either a group's whole stat
 "base"), one `Persist` of the group, or the group's deletion. Each group needs only its latest base
 and the records after it, so all records before the oldest of these bases are obsolete. The live
 data is the current state of all groups. When the shared log exceeds twice the size of the live data
-plus half of `slack_bytes`, each write also appends new bases for the few groups whose bases are
-oldest. To let the shared log delete its oldest segments, this module writes an empty snapshot that
-covers the obsolete records. Because old bases are rewritten, an idle group never prevents the
+by more than half of `slack_bytes`, each write also appends new bases for the few groups whose bases
+are oldest. To let the shared log delete its oldest segments, this module writes an empty snapshot
+that covers the obsolete records. Because old bases are rewritten, an idle group never prevents the
 deletion of old segments.
 
 Source: TiKV's raft-engine, on rewriting the live data of old segments.
@@ -111,7 +111,7 @@ class GroupStorage:
     """The storage of `raft.groups.Groups`. The constructor recovers the state of every group.
 
     Args:
-        log: The shared log, such as a `WalStorage`; it needs `load` and `write`.
+        log: The shared log, such as a `WalStorage`; it must have the methods `load` and `write`.
         snapshot_disk: A `Files` object, such as a `shoal.disk.Directory`, for the snapshot files of
             all groups. If given, snapshots are streamed to and from those files. If None, snapshots
             are stored in the shared log.
@@ -277,9 +277,9 @@ class GroupStorage:
     def _rewrite(self, budget: int) -> list[bytes]:
         """Return new base (whole-state) records for the groups with the oldest base records.
 
-        A group is rewritten only if the shared log from its base record onward is larger than twice
-        the live data plus half of `slack_bytes`. Rewriting stops once the new records total
-        `budget` bytes.
+        A group is rewritten only if the shared log from its base record onward exceeds twice the
+        size of the live data by more than half of `slack_bytes`. Rewriting stops once the new
+        records total `budget` bytes.
         """
         records, end = [], self._position + budget
         while self._states and self._position < end:
