@@ -75,7 +75,7 @@ class AliasImporter:
         """Let Python create an empty module."""
 
     def exec_module(self, module: ModuleType) -> None:
-        """Make an import of an old module name return the code from its current location.
+        """Load the current code for a module that was imported under its old name.
 
         If the module was renamed, the renamed module replaces `module` in `sys.modules`. If the
         module was split, the public names of the modules that replaced it are copied into `module`.

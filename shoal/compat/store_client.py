@@ -27,13 +27,13 @@ ATTEMPT = 1.0
 
 
 class Client:
-    """A client of the store, which joins the cluster as a member.
+    """A store client that joins the cluster as a member.
 
     Args:
         name: The client's name, which must be unique in the cluster.
         servers: The servers' addresses by name.
         rng: Ignored; accepted for compatibility with version 0.1.
-        patience: Seconds after which a command or a read fails.
+        patience: The timeout of a command or a read, in seconds.
     """
 
     def __init__(
@@ -63,7 +63,7 @@ class Client:
         return self._node._store_client().repeated  # noqa: SLF001 - not public API
 
     async def execute(self, command: Command) -> Result:
-        """Execute a command exactly once, and return its result, which may be a `Refusal`.
+        """Execute a command at most once, and return its result, which may be a `Refusal`.
 
         Raises:
             OutcomeUnknown: The command may or may not have been executed.

@@ -10,6 +10,6 @@
 | `key_lock` | locks that also lock the store key of the same name, as version 0.1 clients expect |
 | `acquisition` | one acquisition (hold) of a lock, from the request to the release or loss |
 | `lock`, `election`, `queue`, `barrier`, `registration`, `view`, `watch` | the public objects |
-| `counter` | increments by compare-and-swap |
+| `counter` | atomic counters, based on compare-and-swap |
 | `txn` | operations and conditions for `transact` |
 """

@@ -70,7 +70,7 @@ class Resource:
 
     Args:
         store: The store.
-        kind: The kind of resource, such as "lock", for messages.
+        kind: The kind of resource, such as "lock", as shown in errors and log lines.
         name: The resource's name.
         make_claim: A function that takes a session from the session pool and returns a new `Claim`
             (a contender in the resource's wait queue) that uses the session.
@@ -176,7 +176,11 @@ class Acquisition:
 
     @property
     def is_held(self) -> bool:
-        """Whether the hold is granted, has not ended, and has no session that may have expired."""
+        """Whether the hold is currently valid.
+
+        A valid hold has been granted and has not ended, and all of its sessions are known to be
+        alive.
+        """
         claim = self.claim
         if claim is None or self.ended.is_set or self._abandoned.is_set:
             return False

@@ -52,8 +52,8 @@ class CoordinationAPI(KeyValueAPI):
         `shoal.sync` cannot be interrupted. Instead, `is_held` becomes false, and exiting the block
         raises `LockLost`.
 
-        A client that connects to etcd locks no key. Instead, each contender writes its own key
-        under `NAME/`, and that key stores `value`.
+        On an etcd store, the key with the lock's name is not locked. Instead, each contender writes
+        its own key under `NAME/`, and that key stores `value`.
 
         Args:
             name: The name of the lock. On a Shoal store, the key with this name is locked.
