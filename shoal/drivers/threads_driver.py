@@ -90,7 +90,7 @@ class Driver(Generic[_M]):
 
     Attributes:
         machine: The state machine, which runs on a dedicated thread (the owner thread). Other
-            threads must not use the state machine directly, but only through `call` and `ask`.
+            threads may access the state machine only through `call` and `ask`.
         address: The address that UDP and TCP are bound to.
 
     Raises:

@@ -6,9 +6,9 @@
 | `calls` | calls that are in flight on the thread, and their results |
 | `mailbox` | passes many function calls to another thread with one wake-up |
 | `latch` | a one-time signal between threads and event loops |
-| `backend` | selects the engine for a member or node |
+| `backend` | selects the background I/O thread, or a replacement such as a simulator |
 | `deadlines` | timeouts that exclude the time in which their event loop was blocked |
-| `executor` | threads for single blocking calls |
+| `executor` | runs each blocking call in a new thread |
 | `fork` | closes inherited file descriptors in a forked child |
 | `public` | keeps deprecated names working, but hides them from `help()` and editors |
 """

@@ -157,8 +157,8 @@ class CallbackCall:
 def settle(answer: asyncio.Future[Any], result: Any, error: BaseException | None) -> None:
     """Complete the future `answer` with `result` or `error`, unless the future is already done.
 
-    A `CancelledError` cancels the future. Call this function on the thread of the future's event
-    loop.
+    If `error` is a `CancelledError`, the future is cancelled instead. Call this function on the
+    thread of the future's event loop.
     """
     if answer.done():
         return

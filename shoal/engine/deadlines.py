@@ -1,9 +1,10 @@
 """Request timeouts that exclude the time during which the event loop was blocked.
 
 An application may block its own event loop for longer than a request's timeout. The response may
-arrive during that time without being read. `DeadlineClock` therefore stops while the loop is
-blocked. Afterwards, the clock waits `READING` seconds before it fires any timer, so that the loop
-can read its sockets. The wait is not extended if the loop is blocked again during the wait.
+arrive during that time without being read. `DeadlineClock` therefore excludes the time for which
+the loop was blocked, except for up to `STEP` seconds of each such period. When the loop runs again,
+the clock waits `READING` seconds before it fires any timer, so that the loop can read its sockets.
+The wait is not extended if the loop is blocked again during the wait.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ READING: Final = 0.25
 
 
 class DeadlineClock:
-    """A clock with timers for request timeouts, which stops while its event loop is blocked."""
+    """A clock that provides timers for request timeouts, and pauses if its event loop blocks."""
 
     def __init__(self) -> None:
         # Total seconds for which the loop was blocked while a timer was pending.
@@ -59,7 +60,7 @@ class DeadlineClock:
         return alarm
 
     def begin(self, alarm: Timer) -> None:
-        """Schedule `alarm.ring` to be called at the timer's deadline."""
+        """Start the timer `alarm`, so that `alarm.ring` is called at the time `alarm.until`."""
         self._waiting[alarm] = None
         if alarm.until + self._held_up < self._due:
             self._look_at(alarm.until + self._held_up)

@@ -1,7 +1,7 @@
 """In a forked child process, closes the file descriptors inherited from Shoal nodes.
 
-A child inherits all descriptors. While the child is alive, the descriptors would keep a server's
-ports bound and its directory locked, even after the parent has exited.
+A child inherits all descriptors. If the child kept them open, a server's ports would stay bound and
+its directory would stay locked, even after the parent had exited.
 """
 
 from __future__ import annotations

@@ -158,8 +158,8 @@ class ThreadEngine:
 
         Args:
             work: The coroutine.
-            until: The deadline in `time.monotonic` time, at which the coroutine is cancelled and
-                `TimeoutError` is raised.
+            until: The deadline, as a value of `time.monotonic()`. At the deadline, the coroutine is
+                cancelled and `TimeoutError` is raised.
         """
         self._check(work)
         call = BlockingCall(self, work if until is None else self._limited(work, until))
@@ -200,10 +200,10 @@ class ThreadEngine:
             self.resume()
 
     def pause(self) -> bool:
-        """Try to pause the engine until `resume` is called; return False if the engine is busy.
+        """Pause the engine and return True, or return False if the engine is busy.
 
-        This method also returns False while the engine is waiting to reacquire the lock, so
-        repeated pauses cannot starve the engine.
+        The engine stays paused until `resume` is called. This method also returns False while the
+        engine is waiting to reacquire the lock, so repeated pauses cannot starve the engine.
         """
         may_try = not (self.is_forked or self._selector.is_back)
         return may_try and self._lock.acquire(blocking=False)
