@@ -1,4 +1,6 @@
-"""The wait queue (line) on which locks, semaphores, elections and work queues are built.
+"""The wait queue on which locks, semaphores, elections and work queues are built.
+
+In identifiers, a wait queue is called a "line".
 
 Each contender writes one ticket, a key that its session owns. Tickets are served in the order of
 their creation. A contender normally watches only the ticket that blocks it, so a release wakes only
@@ -7,9 +9,8 @@ can be inserted before an existing ticket. A contender may therefore proceed as 
 its own ticket and no earlier ticket that blocks it, even if the read is stale.
 
 If the backend provides a `DeletionLog`, the contenders in a short queue watch the deletions of all
-tickets in the queue, instead of watching one ticket each. Once the log shows that all earlier
-tickets were deleted and that the contender's own ticket was not, the contender proceeds without a
-read.
+tickets in the queue, instead of watching one ticket each. A contender then proceeds without a read
+once the `DeletionLog` shows that all earlier tickets were deleted and that its own ticket was not.
 
 Source: the lock recipes of ZooKeeper and of etcd's `concurrency` package.
 """

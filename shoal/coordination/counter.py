@@ -1,8 +1,8 @@
 """Implements counters with compare-and-swap transactions.
 
-Each attempt to increment a counter is an ordinary transaction that any store can apply. The first
-condition compares the counter's value. The transaction also contains a second condition, which is
-always true and whose operand encodes the amount to add. A Shoal leader recognises an increment by
+Each attempt to increment a counter is an ordinary transaction that any store can apply. The
+transaction has two conditions. The first checks that the counter has the expected value. The second
+is always true, and its operand encodes the amount to add. A Shoal leader recognises an increment by
 that second condition. The leader predicts the counter's value after the preceding log entries, and
 rewrites the attempt to expect that value. On a Shoal store, concurrent attempts therefore normally
 succeed without a retry.

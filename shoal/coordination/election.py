@@ -84,7 +84,8 @@ class Election(PublicObject):
     def observe(self) -> Leaders:
         """Return an iterator that yields the current leader and then each new leader.
 
-        The iterator yields None when there is no leader.
+        The iterator yields None when there is no leader. An observer that is disconnected or falls
+        far behind may miss some leaders.
         """
         return Leaders(self._store, self._prefix)
 

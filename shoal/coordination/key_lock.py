@@ -16,7 +16,7 @@ session, called the group session. Every holder renews the group session. The la
 unlocks the key.
 
 A key that was created only for locking is deleted when the lock is released, unless a client has
-since written a value to the key. If the holder dies, `sweep_lock_keys` deletes the locked key. The
+since written a value to the key. If the holder dies, `sweep_lock_keys` deletes such a key. The
 function finds the key's name in a marker key under the prefix `_CREATED`. Making the holder's
 session the owner of the locked key would be simpler, but the session's expiry would then delete the
 key even if a client had written a value.
@@ -152,7 +152,7 @@ class ExclusiveKeyLock(_KeyLock):
         self._handoffs = 0
 
     def _is_stored(self) -> tuple[Check, Check]:
-        """Return the conditions that the key is unlocked and was not created only for locking."""
+        """Return conditions that require an unlocked key that was not created only for locking."""
         return Check(self._name, "lock", "=", ""), Check(self._name, "flags", "!=", LOCK_ONLY)
 
     def _try_unseen(self) -> tuple[Operation, ...]:
@@ -300,11 +300,11 @@ class SharedKeyLock(_KeyLock):
 
     @property
     def sessions(self) -> Sequence[Session]:
-        """This contender's own session and, once joined, the session shared by all holders."""
+        """This contender's own session, and the group session if the contender has joined one."""
         return (self.session,) if self._group is None else (self.session, self._group)
 
     def _reader(self) -> tuple[str, str]:
-        """Return the key that lists this contender as a holder of the shared lock, and its prefix.
+        """Return (key, prefix) for the key that lists this contender as a holder of the lock.
 
         All holders that use the same group session write such a key under the same prefix.
         """

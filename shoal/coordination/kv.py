@@ -108,7 +108,9 @@ class KeyValueAPI:
         return entries
 
     async def keys(self, prefix: str = "", *, separator: str = "") -> Sequence[str]:
-        """Return the keys that begin with `prefix`, sorted, and read at the same store revision.
+        """Return the keys that begin with `prefix`, in sorted order.
+
+        All keys are read at the same store revision.
 
         Args:
             prefix: The prefix.
@@ -157,12 +159,12 @@ class KeyValueAPI:
     # --- watches
 
     def watch(self, key: str, *, after: int | None = None) -> Watch:
-        """Return an iterator that yields a key's current value and then each change to the key.
+        """Return an iterator that yields an event for a key's current value and for each change.
 
         A missing key produces no initial event. To wait for the deletion of a key that you have
-        read, pass its `mod_revision` as `after`, because the key may be deleted before the watch
-        starts. The iterator raises `WatchLost` if it cannot deliver every change. Call `close` on
-        the iterator to end the watch.
+        read, pass its `mod_revision` as `after`. Otherwise you would miss a deletion that occurs
+        before the watch starts. The iterator raises `WatchLost` if it cannot deliver every change.
+        Call `close` on the iterator to end the watch.
 
         Args:
             key: The key.
@@ -217,8 +219,8 @@ class KeyValueAPI:
     ) -> Result:
         """Wait until the result of a read may have changed, and then execute the read.
 
-        This method is the equivalent of Consul's blocking queries. On etcd, the method raises
-        `Refused`.
+        This method is the equivalent of Consul's blocking queries. If the client is connected to
+        etcd, the method raises `Refused`.
 
         Args:
             command: The read command.

@@ -72,7 +72,7 @@ class _Block:
             self._has_cancelled = self._task.cancel()
 
     def leave(self) -> bool:
-        """Stop cancelling the task on a loss of the lock, because the block is exiting.
+        """Record that the block is exiting, so that losing the hold no longer cancels the task.
 
         Return True if the task was cancelled because the hold was lost, and for no other reason.
         """
