@@ -69,7 +69,7 @@ class ChosenEngine(Engine, ThreadsEngine, Protocol):
 class SameLoop:
     """Runs members and nodes on the caller's event loop instead of the background I/O thread.
 
-    Tests that run in virtual time use this class.
+    Only tests use this class.
     """
 
     is_forked = False
