@@ -45,9 +45,9 @@ class Member(PublicObject):
     Args:
         name: The member's name, which must be unique in the cluster.
         bind: `HOST:PORT` to listen on, for UDP and TCP; port 0 selects a free port.
-        advertise: The address at which other members reach this member, if it differs from `bind`.
-            By default, a member that listens on `0.0.0.0` advertises the host's address, and
-            updates the advertised address when the host's address changes.
+        advertise: The `IP` or `IP:PORT` at which other members reach this member, if that address
+            differs from `bind`. By default, a member that listens on `0.0.0.0` advertises the
+            host's address, and updates the advertised address when the host's address changes.
         join: The seed members to contact, each as `HOST`, `HOST:PORT` or the `address` of a member.
             The list may include this member. Each join attempt resolves a host name to all of its
             addresses. Until a seed responds, this member forms a single-member cluster and keeps
@@ -60,8 +60,9 @@ class Member(PublicObject):
             rejoin the cluster after a restart.
         profile: The name of a timing preset, or a `memberlist.Config`. The presets are `lan`, `wan`
             and `local` (all members on one host).
-        limits: The limits on events and queries. The default is Serf's limits, with the query
-            timeout and the delay after a leave scaled to the gossip interval of `profile`.
+        limits: The limits on events and queries. By default, Serf's limits apply. The default query
+            timeout is proportional to the gossip interval of `profile`. So is the default time that
+            `leave` waits for its announcement to spread.
 
     Raises:
         ValueError, TypeError: An argument is invalid.
@@ -319,8 +320,8 @@ class Member(PublicObject):
             payload: The event's data. The encoded event (name, payload and a small header) may have
                 at most 512 bytes, unless `limits` sets another size.
             coalesce: Whether a newer event with the same name may replace this event before
-                delivery. A receiver coalesces events only if its `limits` set
-                `user_coalesce_period`.
+                delivery. A receiver coalesces events only if its `limits` set both
+                `user_coalesce_period` and `user_quiescent_period`.
 
         Raises:
             Refused: The event is too large, or the member is leaving.
@@ -337,7 +338,7 @@ class Member(PublicObject):
         await self._run(self._core.respond(query, payload))
 
     def events(self, *, limit: int = EVENTS_MAX) -> Events:
-        """Return a stream of all future events, for `async for`; see `Events`.
+        """Return a stream of future membership changes, user events and queries, for `async for`.
 
         The stream ends when this member leaves or is closed. The stream raises `NameTaken` if this
         member loses a name conflict with another member.
@@ -364,7 +365,7 @@ class Member(PublicObject):
             payload: The query's data. The encoded query (name, payload, filters and a header) may
                 have at most 1024 bytes, unless `limits` sets another size.
             nodes: Query only the members with these names; None for all members.
-            tags: A regular expression (RE2 syntax) for each tag name. Only members whose tag values
+            tags: Maps tag names to regular expressions (RE2 syntax). Only members whose tag values
                 match all of the expressions are queried. An expression may match any part of the
                 value.
             timeout: Seconds to wait for responses; the default grows with the cluster's size.

@@ -151,7 +151,7 @@ def limits_config(
 ) -> serfevents.Config:
     """Return a copy of `limits` that has the gossip interval of `gossip`.
 
-    If `limits` is None, the defaults are used, except that the delay after a leave is
+    If `limits` is None, the defaults are used, except that `leave_propagate_delay` is
     `LEAVE_ROUNDS` gossip intervals. `remembers` specifies whether the member saves a snapshot file.
     """
     if limits is None:

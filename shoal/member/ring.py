@@ -31,9 +31,9 @@ class Ring(PublicObject):
     """Maps keys to live members; see `Member.ring`. This class is thread-safe.
 
     When a member joins or leaves, keys move only to or from that member. Processes with the same
-    member list agree on every owner. Member lists differ for a while after a change, and during a
-    partition, so ownership does not provide mutual exclusion. Use a lock if you need mutual
-    exclusion.
+    member list agree on every owner. The processes' member lists can differ shortly after a
+    membership change or during a partition, so ownership does not provide mutual exclusion. Use a
+    lock if you need mutual exclusion.
     """
 
     def __init__(self, members: Callable[[], tuple[Peer, ...]], tags: Mapping[str, str]) -> None:
