@@ -1,4 +1,7 @@
-"""Kills three key-value servers under load, and checks the history for linearizability."""
+"""A demonstration that kills and restarts three key-value servers under load.
+
+At the end, the demonstration checks that the history of client operations is linearizable.
+"""
 
 from __future__ import annotations
 
@@ -64,7 +67,10 @@ class Server(NodeCore):
 
 
 async def serve(options: argparse.Namespace) -> None:
-    """Run one server until it is killed or, with `--with-parent`, its standard input closes."""
+    """Run one server until the process is killed.
+
+    With `--with-parent`, the server also stops when its standard input closes.
+    """
     logging.basicConfig(stream=sys.stdout, format="%(message)s", level=logging.INFO)
     if any(options.directory.glob("*.wal")):
         text = (
@@ -100,7 +106,7 @@ async def serve(options: argparse.Namespace) -> None:
 
 
 class Process:
-    """A server in a child process, which exits when the parent process exits."""
+    """A child process that runs one server and exits when the demonstration exits."""
 
     def __init__(self, command: Sequence[str], say: Callable[[str], None]) -> None:
         self._command = command
@@ -199,7 +205,8 @@ class Load:
     async def _swap(self, key: str, old: str, value: str) -> bool:
         """Set `key` to `value` if the key's current value is `old`; return whether it was set.
 
-        Compare-and-set is the operation most likely to expose a duplicate execution.
+        The load includes compare-and-set because its result can reveal that a retried request was
+        applied twice.
         """
         when = Check(key, target="value", operand=old.encode())
         return (await self._node.transact(Put(key, value.encode()), when=[when])).branch

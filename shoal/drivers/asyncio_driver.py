@@ -159,7 +159,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._arm()
 
     def wake_by(self, at: float | None) -> None:
-        """Set the timer to `next_timeout()`, unless the timer will fire at or before `at`.
+        """Reset the timer to `next_timeout()` if the timer is unset or would fire later than `at`.
 
         `at` is a new deadline of the state machine in event-loop time; if `at` is None, the call
         has no effect. This method is cheaper than `pump`, and can replace `pump` after an input
@@ -181,7 +181,10 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             self._armed_for = at
 
     def _expire(self, at: float) -> None:
-        """Call `handle_timeout` with a time of at least `at`; the loop may wake slightly early."""
+        """Call `handle_timeout` for the deadline `at`.
+
+        The event loop may wake slightly early, so the time that is passed is at least `at`.
+        """
         self._timer = self._armed_for = None
         self.machine.handle_timeout(max(at, self._loop.time()))
         self.pump()

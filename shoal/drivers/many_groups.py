@@ -1,7 +1,8 @@
 """Runs many Raft groups in one process, and sends their heartbeats in one frame per server.
 
-The driver tracks which groups may have outputs, and each group's next timeout. The groups are
-independent of each other. Their heartbeats share a frame because the driver does two things:
+The driver records each group's next timeout, and tracks which groups may have pending outputs. The
+groups are independent of each other. Their heartbeats share a frame because the driver does two
+things:
 
 - The driver handles timeouts at multiples of `grain` seconds, which delays them slightly. A group
   measures its next heartbeat interval from the delayed time, so groups that were due together stay

@@ -136,7 +136,10 @@ class Driver(Generic[_M]):
     # --- outputs ------------------------------------------------------------------------------
 
     def _pump(self) -> None:
-        """Handle all pending outputs of the state machine; `on_event` may use `call`."""
+        """Handle all pending outputs of the state machine.
+
+        This method is reentrant, so the `on_event` callback may use `call`.
+        """
         while (output := self.machine.poll()) is not None:
             match output:
                 case SendDatagram(to, data):

@@ -1,4 +1,4 @@
-"""A demonstration that runs several members over real sockets and injects a series of faults.
+"""A demonstration that runs a gossip cluster over real sockets and injects a series of faults.
 
 `shoal cluster` runs it. `play` injects the faults, `member` runs one member, and `timeline` prints
 the events.

@@ -1,7 +1,7 @@
 """Freeze a member inside a running process, as SIGSTOP freezes a whole process.
 
-`Freezable` has the same interface as the `Memberlist` state machine, so any driver can run a
-`Freezable`.
+`Freezable` wraps a `Memberlist` state machine and provides the methods that a socket driver calls,
+so the driver can run the wrapper instead of the `Memberlist`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ WAITING_MAX = 1000
 
 
 class Freezable:
-    """Wraps a state machine so that it can be frozen; the wrapper has the same interface.
+    """Wraps a `Memberlist` state machine so that the state machine can be frozen.
 
     While the state machine is frozen, no timer fires, and inputs are queued as the kernel queues
     packets for a stopped process.

@@ -41,7 +41,7 @@ class Setting(Protocol):
 class Member:
     """One member of the demonstration: a `Memberlist` with its driver and its current status.
 
-    The status `fate` is "never started", "running", "frozen", "killed" or "left".
+    The attribute `fate` holds the status: "never started", "running", "frozen", "killed" or "left".
     """
 
     def __init__(self, name: str, cluster: Setting) -> None:

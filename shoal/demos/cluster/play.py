@@ -1,4 +1,4 @@
-"""The steps of the demonstration, which freeze, kill and restart members and make them leave."""
+"""The steps of the cluster demonstration, in which members freeze, crash, leave and restart."""
 
 from __future__ import annotations
 
@@ -29,10 +29,11 @@ class Options:
 
     Attributes:
         members: The number of members to run.
-        join: Addresses of members of an existing pool.
+        join: Seed addresses of an existing cluster (gossip pool) to join; empty for a new cluster.
         pool: The protocol of the pool to join: `serf`, or plain `memberlist`.
         key: The encryption key for all traffic; None disables encryption.
-        bind: The local host and the first port; port 0 selects free ports.
+        bind: The host and port that the first member binds to. The other members use the following
+            ports. With port 0, each member selects a free port.
         name: Members are called NAME-1, NAME-2, ...
         profile: The name of the gossip timing profile, such as "local"; a key of `PROFILES`.
         seed: The random seed for choosing the members that fail; None for an unpredictable choice.

@@ -1,9 +1,9 @@
 """The part of Serf's protocol that a plain `Memberlist` needs to be a member of a Serf cluster.
 
-Serf uses memberlist's application-defined payloads. Serf puts tags in the node metadata, adds its
-state to every push/pull exchange, and broadcasts a *leave intent* message before a member leaves.
-Without the intent, Serf reports a departed member as failed. This module implements only the
-push/pull state and the leave intent; `serfevents` implements the whole protocol.
+Serf is built on top of memberlist. Serf puts tags in the node metadata, adds its state to every
+push/pull exchange, and broadcasts a *leave intent* message before a member leaves. Without the
+intent, Serf reports a departed member as failed. This module implements only the push/pull state
+and the leave intent; `serfevents` implements the whole protocol.
 
 Source: Serf's `messages.go`, `delegate.go`.
 """

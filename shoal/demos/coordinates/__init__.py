@@ -1,1 +1,1 @@
-"""A demonstration of network coordinates: a simulated internet, a table and a map."""
+"""A demonstration that simulates Vivaldi network coordinates and reports their accuracy."""

@@ -32,7 +32,7 @@ def flattened(coordinates: list[Coordinate]) -> list[list[float]]:
 
 
 def typical(simulation: Simulation) -> int:
-    """Return the node that the map connects to node 0, as an example of a typical distance.
+    """Return a typical node; the map draws a line from node 0 to this node as an example.
 
     Take the half of the nodes that are farthest from node 0, and return the node with the median
     estimation error among them.
@@ -81,7 +81,7 @@ def draw_map(axes: Axes, simulation: Simulation, labels: tuple[str, ...]) -> Non
 
 
 def draw_errors(axes: Axes, curves: dict[str, Curve]) -> None:
-    """Plot each profile's median error per round, and label each curve with the profile's name."""
+    """Plot the median error per round, with one labelled curve for each Vivaldi configuration."""
     for name, curve in curves.items():
         rounds, errors = zip(*curve, strict=True)
         axes.plot(rounds, errors, color=PROFILE_COLOURS[name], linewidth=2.4)
@@ -112,7 +112,7 @@ def draw(
     labels: tuple[str, ...],
     curves: dict[str, Curve],
 ) -> None:
-    """Save a figure to the file `picture`, with a map per profile and the error curves."""
+    """Save a figure to the file `picture`, with a map of each simulation and the error curves."""
     figure = Figure(figsize=(15, 5.8), dpi=120, layout="constrained")
     *maps, errors = figure.subplots(1, len(simulations) + 1)
     for axes, (name, simulation) in zip(maps, simulations.items(), strict=True):

@@ -57,7 +57,7 @@ def run(
         model: The latency model.
         config: The Vivaldi configuration of every node.
         rounds: The number of pings per node.
-        seed: The seed of the random pings.
+        seed: The random seed of the simulation.
         report: Called after each round with the number of completed rounds.
     """
     simulation = Simulation(
