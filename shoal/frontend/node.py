@@ -160,7 +160,7 @@ class FrontendNode(NodeCore):
         return self.local_client.read(request, read)
 
     def answer_soon(self, client: Answering) -> None:
-        """Schedule a call of `client.write_frames` for when the node next sends its pending output.
+        """Schedule `client.write_frames` to run the next time that the node flushes its output.
 
         The node writes responses to clients before it writes messages to other servers.
         """

@@ -99,10 +99,10 @@ class FrontendReplica(Replica):
 
     @property
     def has_grown(self) -> bool:
-        """Whether a snapshot is due.
+        """Whether the replica requests a snapshot, regardless of the number of new log entries.
 
-        A snapshot is due if `is_snapshot_wanted` is set, or if the entries since the last snapshot
-        are larger than both that snapshot and `LOG_SIZE`.
+        True if `is_snapshot_wanted` is set, or if the entries since the last snapshot are together
+        larger than both that snapshot and `LOG_SIZE`.
         """
         size_before = self.size - self.size_since
         return self.is_snapshot_wanted or self.size_since > max(LOG_SIZE, size_before)

@@ -30,7 +30,8 @@ async def serve(make: Callable[[], ServerT], on_started: Callable[[ServerT], Non
 
     Raises:
         ShoalError: The first start fails, or the server fails for a reason other than a full disk.
-            A failed restart is retried, unless the cause is a broken disk.
+            A failed restart is retried, unless the error is permanent, such as a disk I/O error or
+            a corrupt Raft log.
     """
     is_waiting, last_failure = False, ""
     while True:

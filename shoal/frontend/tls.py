@@ -25,7 +25,7 @@ def openssl_name(suite: str) -> str:
     """Return OpenSSL's name of a TLS 1.2 cipher suite, given the IANA name that Go and Java use.
 
     Raises:
-        ValueError: `suite` is not an IANA name.
+        ValueError: `suite` does not have the form of a TLS 1.2 name, `TLS_..._WITH_...`.
 
     >>> openssl_name("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256")
     'ECDHE-RSA-AES128-GCM-SHA256'

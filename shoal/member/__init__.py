@@ -4,9 +4,9 @@
 |---|---|
 | member.py | `Member`, the class that applications use |
 | core.py | `MemberCore`, which runs on the background I/O thread |
-| options.py | validation of the arguments |
+| options.py | validation of the arguments of `Member` and its methods |
 | discovery.py, seeds.py | finding the cluster, and following changes of the host's address |
-| list_remote.py, remote_member.py | listing a remote member's peers without joining |
+| list_remote.py, remote_member.py | fetching a cluster's member list without joining the cluster |
 | streams.py | events and query responses as asynchronous iterators |
 | ring.py | the consistent hash ring |
 | log_messages.py, metrics.py | log lines and metrics |

@@ -78,7 +78,7 @@ _listening: WeakKeyDictionary[MemberCore, int] = WeakKeyDictionary()
 
 
 class MemberCore(Running):
-    """A cluster member, for code that runs on the member's own event loop.
+    """A cluster member that must be called from the event loop on which it was started.
 
     The arguments are the same as for `shoal.Member`, which forwards its calls to this class.
     """
@@ -349,8 +349,9 @@ class MemberCore(Running):
         await self._halt()
 
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
-        """Fail pending joins and later calls with `reason`; end all event and response streams.
+        """Mark the member as stopped, and end all event streams and query response streams.
 
+        Pending joins raise `reason`, and so do later calls.
         `wanted` is true if the application requested the shutdown, in which case the streams end
         normally. Otherwise, reading a stream raises `reason`.
         """

@@ -128,7 +128,7 @@ class Discovery:
             self.advertised = address  # this stops `_follow_host`
 
     async def _follow_host(self) -> None:
-        """Advertise a new address whenever the host no longer has the advertised address."""
+        """Check periodically whether the host's IP address has changed, and announce a new one."""
         while self.advertised is None and not self._member.has_ended:
             found = moved_to(self._member.address, self._bound)
             if found is not None:
