@@ -1,8 +1,8 @@
 """A work queue with at-least-once delivery.
 
 A job is a key under `NAME/jobs/`. A worker claims a job by writing a key under `NAME/claims/`. The
-worker's session owns that key, so the job returns to the queue when the worker dies. Idle workers
-form a wait queue, and only the first worker watches the jobs.
+worker's session owns that key, so a dead worker's job returns to the queue when the session
+expires. Idle workers form a wait queue, and only the first worker watches the jobs.
 """
 
 from __future__ import annotations

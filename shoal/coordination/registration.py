@@ -1,4 +1,7 @@
-"""A key that exists in the store until its `with` block exits or its process dies."""
+"""A key that exists in the store while a process is inside a `with` block.
+
+If the process dies, the store deletes the key when the key's session expires.
+"""
 
 from __future__ import annotations
 

@@ -11,11 +11,11 @@ a user. The session may outlive a user, so each user's keys must be deleted expl
 `Session.release`.
 
 If all users of a session are still waiting to acquire a lock, the session is renewed half as often.
-A waiter holds nothing, so the client tries to renew such a session for another `WAITING_GRACE`
-seconds after the TTL has passed on the client's clock. A waiter keeps its position in the wait
-queue for as long as the session exists in the store. The clock of a Shoal store stops while the
-cluster has no leader. A session that has only waiters can therefore survive a Raft election that
-takes longer than the session's TTL.
+Such a session holds no lock, so a late renewal is safe. When the TTL has passed on the client's
+clock, the client keeps trying to renew the session for another `WAITING_GRACE` seconds. A waiter
+keeps its position in the wait queue for as long as the session exists in the store. The clock of a
+Shoal store stops while the cluster has no leader. A session that has only waiters can therefore
+survive a Raft election that takes longer than the session's TTL.
 """
 
 from __future__ import annotations
@@ -119,7 +119,7 @@ class Session:
 
     @property
     def remaining(self) -> float:
-        """Seconds until the session can expire, at the earliest. Any thread may read this."""
+        """The minimum time until the session expires, in seconds. Any thread may read this."""
         if self.lost.is_set:
             return 0.0
         return min(self._expiry - self._loop.time(), self._boot_expiry - boot_time())
@@ -325,7 +325,7 @@ class SessionPool:
         self._active: dict[Session, None] = {}  # sessions with a renewal task, in a stable order
 
     def create(self, ttl: float) -> Session:
-        """Return a new, unopened session, without adding it to those that `borrow` shares."""
+        """Return a new, unopened session. `borrow` does not share this session."""
         return Session(self._store, ttl, self._active)
 
     async def borrow(self, ttl: float) -> Session:

@@ -5,10 +5,11 @@ results of `kvstore`. Locks, elections, queues and the other primitives in this 
 recipes. Except for the `key_lock` module, the recipes use only the commands that etcd also
 supports:
 
-- `Get`; `Range` with a limit, `keys_only`, sorting by creation and `max_create_revision`; `Count`
+- `Get` and `Count`
+- `Range` with `limit`, `keys_only` and `max_create_revision`, in key or creation order
 - `Put` with `owner`, `keep_value` and `force`; `Delete`
-- `Txn`, also nested, with a `Check` of existence, value, revision or owner, on a key or a range.
-  A read in a transaction sees the transaction's earlier writes.
+- `Txn`, which may be nested. A `Check` can test the existence, value, revision or owner of a key
+  or of a range of keys. A read in a transaction sees the transaction's earlier writes.
 
 A write with an `owner` whose session has ended must fail with `NoSession`.
 
@@ -60,7 +61,7 @@ class Position(NamedTuple):
 
 
 class Deletions(NamedTuple):
-    """The result of `DeletionLog.wait`: the deleted keys, complete up to `revision`."""
+    """The result of `DeletionLog.wait`: all keys that were deleted, up to revision `revision`."""
 
     keys: Collection[str]
     revision: int
@@ -88,8 +89,8 @@ class Store(ABC):
     tasks all run on one event loop, to which `run` submits coroutines.
 
     Args:
-        name: The client's name, for log messages and as the default value of a key that a lock
-            creates.
+        name: The client's name. The name appears in log messages, and is the default value of a key
+            that a lock creates.
 
     Attributes:
         has_key_locks: Whether the store supports the commands `Lock` and `Unlock`, and hidden keys
@@ -164,7 +165,10 @@ class Store(ABC):
     # --- methods that a backend may override
 
     def line_prefix(self, kind: str, name: str) -> str:
-        """Return the key prefix of the wait queue of `name`; `kind` is, for example, "lock"."""
+        """Return the key prefix of the wait queue for the resource called `name`.
+
+        `kind` is the type of the resource, such as "lock".
+        """
         del kind
         return f"{name}/"
 
@@ -256,8 +260,8 @@ class Store(ABC):
     ) -> int | None:
         """Wait for a change to `selection` that is newer than `after` and satisfies `matches`.
 
-        Return the change's revision. Return None after `timeout` seconds, if no server responds, or
-        if the store can no longer deliver the changes (`WatchLost`).
+        Return the change's revision. Return None if `timeout` seconds pass, if no server responds,
+        or if the store can no longer deliver the changes (`WatchLost`).
         """
         position = self.position(after)
         with suppress(TimeoutError, WatchLost):

@@ -33,7 +33,10 @@ __all__ = [
 
 
 def put(key: str, value: bytes, *, if_revision: int | None = None, ttl: float | None = None) -> Put:
-    """Write a key, like `Node.put`. The result's `entry` attribute is the new entry."""
+    """Write a key, like `Node.put`.
+
+    In this operation's result, the `entry` attribute is the new entry.
+    """
     life = None if ttl is None else milliseconds("ttl", ttl)
     return Put(key, check_value(value), cas=if_revision, ttl=life, force=if_revision is not None)
 
@@ -41,7 +44,7 @@ def put(key: str, value: bytes, *, if_revision: int | None = None, ttl: float | 
 def delete(key: str, *, if_revision: int | None = None) -> Delete:
     """Delete a key, like `Node.delete`.
 
-    The result's `count` attribute is the number of deleted keys.
+    In this operation's result, the `count` attribute is the number of deleted keys.
     """
     return Delete(key, cas=if_revision)
 
@@ -49,7 +52,7 @@ def delete(key: str, *, if_revision: int | None = None) -> Delete:
 def delete_all(prefix: str) -> DeleteRange:
     """Delete the keys with a prefix, which must not be empty.
 
-    The result's `count` attribute is the number of deleted keys.
+    In this operation's result, the `count` attribute is the number of deleted keys.
     """
     if not check_text("prefix", prefix):
         raise ValueError("the prefix is empty: use Node.delete_all(everything=True) for all keys")
@@ -57,12 +60,18 @@ def delete_all(prefix: str) -> DeleteRange:
 
 
 def get(key: str) -> Get:
-    """Read a key. The result's `entry` attribute is the key's entry, or None for a missing key."""
+    """Read a key.
+
+    In this operation's result, the `entry` attribute is the key's entry, or None for a missing key.
+    """
     return Get(key)
 
 
 def get_all(prefix: str) -> Range:
-    """Read the keys with a prefix. The result's `entries` attribute lists their entries."""
+    """Read the keys with a prefix.
+
+    In this operation's result, the `entries` attribute lists the keys' entries.
+    """
     return Range(check_text("prefix", prefix))
 
 

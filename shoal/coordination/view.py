@@ -40,7 +40,7 @@ class Follower:
     """Watches the keys of a view during one `with` block.
 
     Attributes:
-        revision: The store revision as of which the entries were first loaded or last updated.
+        revision: The store revision of the last update to the entries, including the initial load.
         changed: A latch that is set at the next change or when the watch stops. Each change creates
             a new latch.
         stopped: A latch that is set to stop the background task.
@@ -214,7 +214,7 @@ class Cache(Mapping[str, _T]):
         return follower
 
     def _next_change(self, after: int) -> Latch | None:
-        """Return a latch that is set at the view's next change; None if `revision > after` now."""
+        """Return a latch for the view's next change, or None if `revision` exceeds `after`."""
         with self._guard:
             follower = self._refresh()
         # Read the latch first: a change increases the revision before it replaces the latch.
@@ -242,7 +242,7 @@ class Cache(Mapping[str, _T]):
 
     @property
     def revision(self) -> int:
-        """The store revision as of which the view's contents were first loaded or last updated.
+        """The store revision of the view's last update. The initial load counts as an update.
 
         To wait for the next change without missing any, read `revision` before you read the data,
         and then pass that revision to `changed`.
@@ -253,7 +253,7 @@ class Cache(Mapping[str, _T]):
 
     @property
     def is_current(self) -> bool:
-        """Whether the view is known to have every write acknowledged 5 seconds ago or earlier.
+        """Whether the view is known to lag behind the store by less than 5 seconds.
 
         The property becomes false within 5 seconds of the start of an outage, and when the `with`
         block exits. In both cases, the view retains its last contents.
@@ -330,7 +330,10 @@ class View(Cache[_T], PublicObject):
     async def wait_for(
         self, predicate: Callable[[Mapping[str, _T]], object], *, timeout: float | None = None
     ) -> Mapping[str, _T]:
-        """Wait until `predicate(snapshot)` is true, and return that snapshot; see `changed`."""
+        """Wait until `predicate(snapshot)` is true, and return that snapshot.
+
+        This method raises the same exceptions as `changed`.
+        """
         async with asyncio.timeout(check_timeout(timeout)):
             while True:
                 snapshot, revision = self._versioned()

@@ -1,4 +1,4 @@
-"""Watches, which deliver each change to a set of keys once and in order.
+"""Watches on a set of keys. A watch delivers each change once and in order.
 
 If its server fails, a watch resumes on another server. The watch raises `WatchLost` if that server
 no longer keeps the changes that the watch missed.
@@ -97,8 +97,7 @@ class Watch(Feed[Event, Position | None]):
         Pass the revision as `after=` to resume the watch.
 
         A transaction can produce several events with the same revision. For a watch without
-        `after=`, this property is None until the iterator has returned all events that have the
-        same revision as its first event.
+        `after=`, this property is None until all events of one revision have been returned.
         """
         return self._revision
 
