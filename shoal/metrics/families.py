@@ -55,7 +55,7 @@ class Family:
 def gauge(name: str, help: str, value: float | Mapping[str, float], label: str = "") -> Family:  # noqa: A002  # Prometheus' word
     """Return a gauge.
 
-    `value` is a number, or a mapping from each value of the label `label` to a number.
+    `value` is one number, or a mapping from label values to numbers. `label` is the label's name.
 
     >>> print(render([gauge("members", "Members.", {"alive": 2, "failed": 0}, "state")]), end="")
     # HELP members Members.
@@ -69,7 +69,7 @@ def gauge(name: str, help: str, value: float | Mapping[str, float], label: str =
 def counter(name: str, help: str, value: float | Mapping[str, float], label: str = "") -> Family:  # noqa: A002
     """Return a counter.
 
-    `value` is a number, or a mapping from each value of the label `label` to a number.
+    `value` is one number, or a mapping from label values to numbers. `label` is the label's name.
     """
     return Family(name, "counter", help, _samples(value, label))
 

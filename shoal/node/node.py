@@ -70,7 +70,7 @@ class Node(Member, CoordinationAPI):
         timeout: Seconds after which a request to the store fails.
         consensus: A `raft.Config` with the timeouts and limits of Raft. The option `reuse_ids`,
             which lets a removed server rejoin with the same ID, is always enabled. Reusing an ID is
-            safe because a server with a new disk gets a new ID.
+            safe because a server keeps its ID only as long as it keeps its Raft log.
         bind: The address on which the node listens for gossip; see `Member`.
         advertise: The gossip address that other members use to reach this node; see `Member`.
         join: The addresses of existing members through which to join the cluster; see `Member`.
@@ -80,8 +80,9 @@ class Node(Member, CoordinationAPI):
         profile: The gossip timing profile; see `Member`.
         limits: The `serfevents.Config` for events and queries; see `Member`.
         tls: Certificates for connections to the store, instead of the certificates derived from
-            `key`. Pass an `ssl.SSLContext`, or three PEM files: the certificate authority, this
-            node's certificate and its private key. The files are reloaded when they change.
+            `key`. Pass an `ssl.SSLContext`, or a tuple with the paths of three PEM files: the
+            certificate authority, this node's certificate and its private key. The files are
+            reloaded when they change.
         advertise_store_port: The port at which other nodes reach the store, if it is not
             `store_port`, for example behind NAT; 0 to advertise `store_port`.
         replicated: The classes of the replicated objects that this server runs, by object name.
@@ -151,8 +152,9 @@ class Node(Member, CoordinationAPI):
         """Return the cluster's status: its `leader`, `voters`, `learners` and `has_quorum`.
 
         Args:
-            timeout: Seconds to wait for a quorum. The method then requests a server's status, and
-                waits up to `timeout` seconds again for the response.
+            timeout: Seconds to wait for a quorum. With or without a quorum, the method then
+                requests a server's status, and waits up to `timeout` seconds again for the
+                response.
         """
         return await self._run(self._backend.status(check_request_timeout(timeout)))
 
@@ -190,9 +192,10 @@ class _NodeStore(ShoalStore):
     """The store backend of `Node`, which sends each request with the fewest thread switches.
 
     Attributes:
-        own_client: A pair of a mailbox and a store client, both for the event loop that started the
-            node. The value is None on a server. Other event loops get no separate client, because
-            such a loop may stop without closing the client's connections.
+        own_client: A pair: the `Mailbox` that posts calls to the event loop that started the node,
+            and the store client that runs on that loop. The value is None on a server. Other event
+            loops get no separate client, because such a loop may stop without closing the client's
+            connections.
     """
 
     def __init__(self, node: Node) -> None:
@@ -263,7 +266,7 @@ class _NodeStore(ShoalStore):
         return client if is_here and not self._core.has_ended else None
 
     def end_own_client(self, reason: NotRunning) -> None:
-        """Fail the requests of the store client on the application's event loop; thread-safe."""
+        """Fail the pending requests of `own_client`. Any thread may call this method."""
         if self.own_client is not None:
             mailbox, client = self.own_client
             with suppress(RuntimeError):  # the loop is closed
@@ -291,8 +294,8 @@ class _NodeStore(ShoalStore):
     async def _sweep(self) -> None:
         """Periodically delete the lock and barrier keys that dead clients have left behind.
 
-        Only the leader deletes keys. A round is skipped if no internal key has changed since the
-        last complete round.
+        Only the leader deletes keys. A round is skipped if none of the keys that Shoal reserves for
+        locks, barriers and other recipes has changed since the last complete round.
         """
         swept: int | None = None
         while True:

@@ -15,7 +15,7 @@ Raft and the store keep running during a slow command.
 | `exceptions` | how a method's exception reaches its caller |
 | `state_codec` | incremental snapshots and checksums of an object's state |
 | `instance` | one server's copy of one object |
-| `replica` | the store's replica with the objects, and their common snapshot |
+| `replica` | a server's replicated state: the store and the objects, saved in one snapshot |
 | `manifests` | the methods that each server supports |
-| `service` | threads, admission of commands, and divergence checks |
+| `service` | runs the objects' threads, validates commands, and compares the servers' copies |
 """

@@ -1,7 +1,7 @@
 """Combines concurrent calls of one method into one log entry.
 
 Most of the overhead is per log entry, not per call. That overhead comes from the session table,
-Raft, the store and thread switches. A batch consists of the calls made in one event-loop iteration,
+Raft, the store and thread switches. Only calls from the same event-loop iteration are combined,
 so no call waits for a timer.
 """
 
