@@ -61,7 +61,8 @@ class LogSummary:
 def inspect(directory: Path) -> LogSummary:
     """Verify and summarise the directory of a stopped server, without changing its data.
 
-    If a crash interrupted the replacement of the store directory, the replacement is completed.
+    If a crash occurred while a damaged store directory was being replaced with a new directory,
+    this function first completes the replacement.
 
     Raises:
         CannotStart: The directory has no store or cannot be read, or its server is running.

@@ -15,12 +15,12 @@ def above_lost_numbers(known: int) -> int:
     """Return a number above every revision or index that a lost cluster may have issued.
 
     `known` is the highest number that the lost cluster is known to have issued. The result is
-    normally the Unix time in microseconds. No cluster issues a million revisions per second, so
-    revisions grow more slowly than that time. The result is below 2**53, so JSON parsers represent
+    normally the Unix time in microseconds. This number grows by a million per second, which is
+    faster than any cluster issues revisions. The result is below 2**53, so JSON parsers represent
     it exactly.
 
     If the time does not exceed `known`, the result is `known + MARGIN`. That sum is only a
-    fallback, because two restores of the same backup would get the same sum.
+    fallback: two restores of the same backup would get the same sum, and so would reuse revisions.
     """
     clock = max(time.time_ns() // 1000, MARGIN)
     return clock if clock > known else known + MARGIN

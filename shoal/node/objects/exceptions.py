@@ -60,9 +60,9 @@ def encode_exception(error: BaseException, declared: Sequence[type[Exception]]) 
 def decode_exception(data: bytes, declared: Sequence[type[Exception]]) -> Exception:
     """Rebuild the exception that `encode_exception` encoded.
 
-    An instance of a subclass of a class in `declared` is rebuilt as the declared class. Return a
-    `MethodFailed` for any other exception that is not built in, and for an exception that cannot be
-    rebuilt.
+    If the exception's class or one of its base classes is in `declared`, the result is an instance
+    of that declared class. Return a `MethodFailed` for any other exception that is not built in,
+    and for an exception that cannot be rebuilt.
     """
     raised = decode(data, type=_Raised)
     with suppress(Exception):  # the caller's version of the class may differ

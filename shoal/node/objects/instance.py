@@ -85,8 +85,9 @@ class Instance:
     Attributes:
         definition: The definition of the object's class; None if this server lacks the class.
         problem: Why this copy cannot execute entries; "" if there is no problem.
-        digest: The tuple (log index, schema, checksum) from the last divergence check; None if no
-            check has run. In a divergence check, the servers compare their copies.
+        digest: The tuple (log index, schema, checksum) from the last divergence check, in which the
+            servers compare their copies. None if no check has run since this copy was created or
+            restored from a snapshot.
         check_duration: The time in seconds that computing the last checksum took.
         diverged_at: The log index at which a check first found that this copy differs from the
             leader's copy; 0 if no difference was found or the copies agree again.

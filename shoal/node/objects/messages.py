@@ -3,10 +3,12 @@
     request    `PREFIX`, kind (1 byte), time (8 bytes), seed (8 bytes), a MessagePack body
     response   kind (1 byte), data
 
-No command of `kvstore` begins with `PREFIX`, so the key-value store rejects these entries in the
-same way in every Shoal version. A client sends a `CALL` request, but servers execute only `COMMAND`
-entries. The leader converts a `CALL` to a `COMMAND` after verifying that all voters have the
-method. A version 0.1 leader appends the `CALL` unchanged, and no server executes it.
+Objects share the Raft log with the key-value store. No command of `kvstore` begins with `PREFIX`,
+so in every Shoal version the key-value store treats an object's entry as an unknown command.
+
+To call a `@shoal.writes` method, a client sends a `CALL` request. The leader verifies that all
+voters have the method, and then converts the `CALL` to a `COMMAND` entry, which the servers
+execute. A version 0.1 leader appends the `CALL` unchanged, and no server executes it.
 """
 
 from __future__ import annotations
@@ -65,7 +67,10 @@ _DECODER: Final = msgspec.msgpack.Decoder(Body)
 
 
 def encode(kind: bytes, body: Body) -> bytes:
-    """Encode a request or log entry, with zeros in place of the leader's time and random seed."""
+    """Encode a request or log entry, with the time and seed fields set to zero.
+
+    The leader fills in these fields of a `CALL` with `stamp`.
+    """
     return kind + bytes(STAMP.size) + msgspec.msgpack.encode(body)
 
 

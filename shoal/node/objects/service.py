@@ -60,8 +60,8 @@ class ObjectService:
         definitions: The classes by object name.
         write: A function that sends an encoded store command to the leader and returns the
             response.
-        schedule_flush: A function that schedules the server's next flush, which handles the store's
-            outputs and calls this service's `flush`.
+        schedule_flush: A function that asks the server to handle the store's pending outputs soon.
+            The server then also calls this service's `flush`.
 
     Attributes:
         check_interval: Minimum number of seconds between two divergence checks of an object.

@@ -7,11 +7,11 @@ therefore split into batches.
 An encoded state is a sequence of frames. Each frame is a length (8 bytes, big-endian), followed by
 MessagePack data. The frames follow this grammar:
 
-    FIELD name, followed by a value      an attribute; the name is "" for a custom snapshot
-    value: WHOLE data                    a value in one piece
-         | DICT or LIST, parts, END      a container
-    part:  BATCH items                   a dictionary or a list of items
-         | ITEM key, followed by a value a large container inside the container
+    state: (FIELD(name) value)*       # the attributes; the name is "" for a custom snapshot
+    value: WHOLE(data)                # a value in one piece
+         | (DICT | LIST) part* END    # a container
+    part:  BATCH(items)               # several items of the container
+         | ITEM(key) value            # one item that is itself a large container
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Stores a server's cluster ID and bootstrap promises in two files next to the server's log.
+"""Stores a server's bootstrap state in two files next to the server's log.
+
+The bootstrap state contains the server's ID, its cluster ID and its bootstrap promises. A promise
+names the servers with which this server has agreed to form a new cluster.
 
 Each change appends a record to the file `cluster` and then to `cluster.copy`. A server advertises a
 new bootstrap state through gossip only after both writes, so a crash can lose only a state that was
@@ -100,7 +103,8 @@ def decode_bootstrap_state(data: bytes) -> BootstrapState:
 def _newest(first: list[BootstrapState], copy: list[BootstrapState]) -> list[BootstrapState]:
     """Return the more up-to-date of two files' lists of bootstrap states, without duplicates.
 
-    A server never writes the same state twice, except when it repairs one file from the other.
+    Removing duplicates loses no history, because a server writes the same state twice only when it
+    repairs one file from the other.
     """
     return list(dict.fromkeys(copy if not first or first[-1] in copy else first))
 
