@@ -18,7 +18,7 @@ from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
 from heapq import heapify, heappop, heappush
-from itertools import count
+from itertools import count, groupby
 from math import inf
 from random import Random
 from threading import get_ident
@@ -297,7 +297,7 @@ class Loop(BaseSelectorEventLoop):
 
     def wake(self, part: Part) -> None:
         """Schedule the callbacks that were deferred while `part` was paused or blocked."""
-        self._ready.extend(part.waiting)
+        self._ready.extendleft(reversed(part.waiting))  # ahead of newer callbacks
         part.waiting.clear()
 
     def delay(self, part: Part, seconds: float) -> None:
@@ -390,9 +390,8 @@ class Loop(BaseSelectorEventLoop):
             if self._failure is not None:
                 raise self._failure
             return
-        batch = list(ready)
+        batch = self._mix(ready)
         ready.clear()
-        self._mix(batch)
         for at, handle in enumerate(batch, 1):
             self._step(handle)
             if self._failure is not None:
@@ -411,17 +410,19 @@ class Loop(BaseSelectorEventLoop):
                     raise Stuck("deadlock: every task is waiting, and no timer is pending")
                 return
 
-    def _mix(self, batch: list[asyncio.Handle]) -> None:
-        """Shuffle, in place, the callbacks in `batch` that resume a task.
+    def _mix(self, batch: deque[asyncio.Handle]) -> list[asyncio.Handle]:
+        """Return `batch` with each run of consecutive task steps shuffled.
 
-        Other callbacks keep their order, as asyncio guarantees.
+        A task never overtakes another kind of callback, and is never overtaken by one. Libraries
+        rely on that order, for example to handle a request before the loss of its connection.
         """
-        places = [at for at, handle in enumerate(batch) if _is_step(handle)]
-        if len(places) > 1:
-            tasks = [batch[at] for at in places]
-            self._rng.shuffle(tasks)
-            for at, handle in zip(places, tasks, strict=True):
-                batch[at] = handle
+        mixed: list[asyncio.Handle] = []
+        for is_step, handles in groupby(batch, _is_step):
+            run = list(handles)
+            if is_step and len(run) > 1:
+                self._rng.shuffle(run)
+            mixed += run
+        return mixed
 
     def _step(self, handle: asyncio.Handle) -> None:
         if handle._cancelled:  # noqa: SLF001

@@ -26,6 +26,7 @@ import pytest
 
 from shoal.testing import CannotSimulate, Cluster
 from shoal.testing.runner.decorator import Failed, play
+from tests.shoal.testing.support import simulate
 
 pytestmark = pytest.mark.slow
 
@@ -264,3 +265,21 @@ def test_a_program_that_is_cancelled_is_started_again(is_blocking: bool) -> None
         assert sum(what == "starts" for *_, what in cluster.story) == 2
 
     play(test, 1, ("n1",))
+
+
+def test_a_ready_task_keeps_its_order_relative_to_other_callbacks():
+    async def main():
+        loop, order = asyncio.get_running_loop(), []
+
+        async def step(number):
+            order.append(number)
+
+        tasks = []
+        for number in range(0, 10, 2):
+            tasks.append(asyncio.create_task(step(number)))
+            loop.call_soon(order.append, number + 1)
+        await asyncio.gather(*tasks)
+        print(*order)
+        await asyncio.Future()
+
+    assert simulate(main, seconds=1).printed == ["0 1 2 3 4 5 6 7 8 9"]
