@@ -60,7 +60,7 @@ class Host(Protocol):
         """Return an error response if a request is denied; None if the request is allowed."""
 
     def cover(self, kind: int, answer: Answer) -> Answer:
-        """Return the response to send to a remote client, which may omit a query's result."""
+        """Return the response for a remote client. A blocking query's result may be left out."""
 
     def submit(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
         """Start a request, and return a request number that can be passed to `forget`.
@@ -173,7 +173,7 @@ class InboundConnection(FramedConnection):
         self._server.answered(self)
 
     def malformed(self, error: WireError) -> None:
-        """Log the protocol error that causes the connection to be closed, with a rate limit."""
+        """Log a rate-limited warning that the connection is closed because of `error`."""
         self._server.warnings.tell(str(error), asyncio.get_running_loop().time())
 
     def received(self, body: bytes) -> None:

@@ -38,10 +38,9 @@ class IncrementPredictor:
         self._term = 0
 
     def rebase(self, request: bytes) -> bytes:
-        """Return `request`, with the predicted counter value if the request is an increment.
+        """Rewrite an increment request so that it expects the counter's predicted value.
 
-        The prediction replaces the value that the client expects. Other requests are returned
-        unchanged.
+        Only the leader rewrites increments. All other requests are returned unchanged.
         """
         if len(request) > _REQUEST_MAX or _MARK not in request:
             return request

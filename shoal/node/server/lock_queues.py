@@ -1,4 +1,4 @@
-"""Wait queues for the locks of version 0.1 clients.
+"""Queues of the Shoal 0.1 clients that are waiting to acquire a lock.
 
 Newer clients queue for a lock by writing keys to the store. Shoal 0.1 clients write no such keys,
 so each server keeps their queues in memory.

@@ -69,7 +69,7 @@ class LogWriter:
 
     Args:
         disk: The directory of the log.
-        bootstrap_file: The file with the server's cluster ID and bootstrap promises.
+        bootstrap_file: The file that stores the server's `BootstrapState`, such as its cluster ID.
         timings: Records the duration of each fsync.
         on_written: Called with the sequence number `seq` when all `Persist` requests up to `seq`
             are durable.
@@ -119,7 +119,7 @@ class LogWriter:
         return self._write(persists)
 
     def save(self, request: SaveBootstrapState) -> None:
-        """Queue a write of the bootstrap state, which runs after the log writes in flight."""
+        """Schedule the bootstrap state to be written after the log writes in flight."""
         self._worker.submit(self._save_on_thread, request)
 
     async def close(self) -> None:

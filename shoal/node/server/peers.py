@@ -118,7 +118,7 @@ class PeerConnection(FramedConnection):
         self._early.clear()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Start the handshake (called by asyncio)."""
+        """Start the TLS handshake, or call `ready` if TLS is not used (called by asyncio)."""
         super().connection_made(transport)
         self.begin()
 

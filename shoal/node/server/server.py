@@ -42,8 +42,8 @@ from shoal.storage.log_directory import LogDirectory
 if TYPE_CHECKING:
     from shoal.node.objects.service import ObjectService
 
-#: The first request number for requests that are relayed to another cluster. The value is higher
-#: than the number of any other request, so the numbers never collide.
+#: The first request number for `RequestKind.RELAY` requests. The value is higher than the number of
+#: any other request, so the numbers never collide.
 _RELAYED: Final = 1 << 62
 
 
@@ -60,13 +60,14 @@ class StoreServer:
     Args:
         machine: The node's state machine.
         disk: The directory of the log.
-        memory: The file with the server's cluster ID and bootstrap promises.
+        memory: The file that stores the server's `BootstrapState`, such as its cluster ID.
         pump: Handles the outputs of `machine`'s gossip protocols, and sets the driver's timer.
         wake_by: A function that makes the driver call `machine.handle_timeout` no later than the
             given time.
         logger: The logger for the store's events.
         on_failure: Called with the error if a write to the disk fails.
-        relay: Handles requests for another cluster. The callback must not raise an exception.
+        relay: Handles `RequestKind.RELAY` requests, such as requests for another Consul datacenter.
+            The callback must not raise an exception.
         security: Decides which connections are encrypted.
         log_writer: The class that writes the Raft log and the bootstrap state to disk.
 
@@ -225,7 +226,7 @@ class StoreServer:
         )
 
     def _absence(self) -> Answer:
-        """Return the error response for a server that is suspended by clone detection.
+        """Return the error response that this server sends while it may have a running clone.
 
         The response is `Refused` if another server runs from a copy of this server's data
         directory, and `Retry` while this server is still checking for such a clone.
@@ -246,7 +247,7 @@ class StoreServer:
             self._waiting[number] = lambda _: None
 
     async def _pass_on(self, data: bytes, reply: Reply) -> None:
-        """Relay a request to another cluster."""
+        """Pass a request to the `relay` callback, and reply with the callback's response."""
         reply(await self._relay(data))
 
     # --- the state machine

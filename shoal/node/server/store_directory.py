@@ -1,11 +1,11 @@
 """Opens a server's `store` directory, and handles damage to the directory.
 
 A server whose log has lost data must never vote under its old ID again, because the lost data may
-include acknowledged entries or a vote. In a cluster of three or more voters, the other voters form
-a majority, so the damaged directory is renamed and the server continues under a new ID with an
-empty log. Like any server with a new disk, the server then rejoins as a learner, and does not vote
-until it has caught up. In a smaller cluster, the server does not start. The damaged files are kept
-in either case.
+include acknowledged entries or a vote. In a cluster of three or more voters, the other voters still
+form a majority. The server therefore renames its damaged directory and continues under a new ID
+with an empty log. Like any server with a new disk, the server then rejoins as a learner, and does
+not vote until it has caught up. In a smaller cluster, the server does not start. The damaged files
+are kept in either case.
 
     store/             the log and the bootstrap state
     store.new/         a replacement that is being written
@@ -110,8 +110,8 @@ def replacing(path: Path, name: str, cluster: str) -> Iterator[tuple[LogDirector
 def finish_replacement(path: Path) -> None:
     """Rename the directory `<path>.new` to `path`, if `<path>.new` exists and `path` does not.
 
-    This function also completes a replacement that a crash interrupted after the old directory had
-    been renamed.
+    This is the last step of `replacing`. `open_store` also calls this function, in case the server
+    crashed just before that step.
     """
     path = path.resolve()
     if not path.exists() and _staged(path).exists():
