@@ -28,8 +28,8 @@ def parse_duration(text: str) -> int:
     """Parse a Go duration, and return it in nanoseconds.
 
     Raises:
-        ValueError: `text` is not a duration. The message uses Go's wording, but some inputs for
-            which Go reports an unknown or missing unit are reported as an invalid duration.
+        ValueError: `text` is not a duration. The message uses Go's wording. However, this function
+            sometimes reports "invalid duration" where Go reports an unknown or missing unit.
 
     >>> parse_duration("1h30m"), parse_duration("-1.5s"), parse_duration("0")
     (5400000000000, -1500000000, 0)

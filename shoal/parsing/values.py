@@ -131,7 +131,7 @@ def read_seconds(value: object) -> float:
 
 
 def typed(value: object, kind: type[_T], name: str = "") -> _T:
-    """Return `value` if it is a `kind`; otherwise raise a `TypeError` that mentions `name`."""
+    """Return `value` if it is an instance of `kind`, or raise a `TypeError` mentioning `name`."""
     if isinstance(value, kind):
         return value
     shown = json.dumps(value)[:80]

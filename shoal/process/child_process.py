@@ -59,7 +59,7 @@ async def supervise(line: Sequence[str], environment: Mapping[str, str]) -> int:
 
 
 def end_group(group: int, reap: Callable[[], object] = lambda: None) -> None:
-    """Terminate a process group with SIGTERM, and after `GRACE` seconds with SIGKILL.
+    """Send SIGTERM to a process group, and SIGKILL if the group remains after `GRACE` seconds.
 
     Args:
         group: The process group ID, which is the PID of the group leader.
@@ -121,7 +121,7 @@ def _signals_passed_on(group: int) -> Iterator[None]:
 def _without_pauses() -> Iterator[int | None]:
     """Ignore Ctrl-Z during the block, and yield the terminal's file descriptor.
 
-    Yield None instead if this process is not in the foreground of a terminal.
+    If this process is not in the foreground of a terminal, change nothing and yield None.
 
     Ctrl-Z is ignored because the child command may run under a distributed lock. If the lock
     expired while the command was suspended, the command would resume as if it still held the lock.

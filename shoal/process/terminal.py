@@ -26,8 +26,8 @@ _AMOUNT = re.compile(r"-?[\d.,]+(%| ?[a-zA-Z]{1,2})?")
 def terminal_width() -> int | None:
     """Return the width of the terminal; None if the output is not a terminal.
 
-    `COLUMNS` is ignored if the output is not a terminal, because the variable may be set while
-    another program parses the tables.
+    If the output is not a terminal, `COLUMNS` is ignored. Another program may be parsing the
+    output, so the layout of a table must not depend on that variable.
     """
     return columns() if sys.stdout.isatty() else None
 
