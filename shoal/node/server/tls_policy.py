@@ -2,9 +2,10 @@
 
 With certificates, both sides of a connection authenticate each other. Servers of older Shoal
 versions support only plaintext. To support rolling upgrades, a node connects to an older server in
-plaintext, and accepts plaintext from known members while gossip lists an older server as alive.
-This fallback applies only if gossip is encrypted, because unencrypted gossip cannot be trusted.
-Once all voters support TLS, plaintext between servers is disabled permanently; see `is_sealed`.
+plaintext. While gossip lists an older server as alive, the node also accepts plaintext from known
+members. This fallback applies only if gossip is encrypted, because unencrypted gossip cannot be
+trusted. Once all voters support TLS, a server stops using plaintext with other servers for as long
+as its process runs; see `is_sealed`.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ class TlsPolicy:
 
     @property
     def is_sealed(self) -> bool:
-        """Whether plaintext connections between servers are permanently disabled."""
+        """Whether plaintext between servers is disabled. Once true, the value stays true."""
         if not self._is_sealed and self._certificates is not None:
             store, servers = self._machine.store, self._machine.servers
             voters = () if store is None else store.raft.configuration.voters

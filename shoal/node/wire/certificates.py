@@ -1,9 +1,9 @@
 """Certificates for connections between nodes, derived from the cluster key or read from files.
 
-Every holder of the cluster key derives the same certificate authority (CA) from that key, and signs
-its own certificate with that CA. Nodes with the same key therefore trust each other without any
-certificate files. During a key rotation, a node signs its certificate with the CA of its primary
-key, and trusts the CAs of all keys in its keyring.
+The cluster key is the gossip encryption key. Every holder of the cluster key derives the same
+certificate authority (CA) from that key, and signs its own certificate with that CA. Nodes with the
+same key therefore trust each other without any certificate files. During a key rotation, a node
+signs its certificate with the CA of its primary key, and trusts the CAs of all keys in its keyring.
 
 Source: RFC 5869 (HKDF), RFC 8446 (TLS 1.3).
 """

@@ -68,8 +68,8 @@ class FrameParser:
         """Add received bytes, and yield the body of each frame that they complete.
 
         A change of `limit` during the iteration applies from the next frame. This matters because
-        the handshake raises the limit, and a large request may follow the handshake in the same
-        `data`.
+        the limit is increased after the handshake, and a large request may follow the handshake in
+        the same `data`.
 
         Raises:
             WireError: A frame is too long.

@@ -39,7 +39,7 @@ class RequestKind(IntEnum):
     """The kinds of requests."""
 
     WRITE = 0
-    """A write, encoded by `raft.sessions`, which the leader replicates and applies only once."""
+    """A write in the encoding of `raft.sessions`. The write is applied at most once."""
     EXECUTE = WRITE  # the name in version 0.1
     READ = 1
     """A linearizable read, which any server can serve."""
@@ -64,7 +64,7 @@ class Hello(NamedTuple):
         role: "server" if the connection carries Raft messages; "client" if it carries requests.
         id: The sender's server ID if `role` is "server", or the sender's name if `role` is
             "client".
-        cluster: The cluster ID if the sender is a server; "" if the sender is a client.
+        cluster: The cluster ID if `role` is "server"; "" if `role` is "client".
     """
 
     role: str

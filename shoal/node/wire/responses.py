@@ -2,7 +2,7 @@
 
 These are plain classes rather than attrs classes, which are slower to create and to import.
 Creation time matters because a busy server creates ten thousand responses per second. Import time
-matters because it dominates the run time of short commands.
+matters because it dominates the run time of short CLI commands.
 """
 
 from __future__ import annotations
@@ -94,11 +94,12 @@ class Refused(_Answer):
 class Retry(_Answer):
     """This attempt failed. Resend the request unchanged, possibly to another server.
 
-    A write may nevertheless be applied. Its Raft client session prevents a second execution.
+    A write may be applied although the attempt failed. The write's Raft client session prevents a
+    second execution.
 
     Attributes:
         reason: Why the attempt failed.
-        leader: The ID of the leader, if it is known.
+        leader: The ID of the server to try next, which is usually the leader; None if unknown.
     """
 
     __slots__ = __match_args__ = ("reason", "leader")

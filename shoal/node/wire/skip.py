@@ -20,7 +20,7 @@ _REVISION_BYTES: Final = 7
 
 
 def encode_skip(revision: int) -> bytes:
-    """Encode a request that advances the store's revision beyond `revision`."""
+    """Encode a request that makes the revisions of later writes greater than `revision`."""
     return SKIP + revision.to_bytes(_REVISION_BYTES, "big")
 
 

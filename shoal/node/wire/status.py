@@ -17,7 +17,7 @@ STATUS_REQUEST: Final = b"\xc1shoal status"
 
 @frozen
 class ClusterStatus:
-    """A cluster's leader, voters and learners, by member name, and whether it has a quorum.
+    """The status of a cluster. Each server is identified by its member name.
 
     Attributes:
         leader: The Raft leader; None if none is known.

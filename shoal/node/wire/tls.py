@@ -37,7 +37,7 @@ class TlsStream:
         self.is_ready = False
 
     def receive(self, data: bytes) -> bytes:
-        """Decrypt received bytes. Afterwards, `take` may have handshake data to send.
+        """Decrypt received bytes. Afterwards, `take` may return handshake data to send.
 
         Raises:
             ssl.SSLError: The peer is not trusted, has closed the connection, or sent invalid data.
@@ -68,7 +68,7 @@ class TlsStream:
             return
 
     def send(self, data: bytes) -> None:
-        """Encrypt bytes; `take` returns them."""
+        """Encrypt `data`. Call `take` to get the encrypted bytes."""
         sent = self._tls.write(data)
         while sent < len(data):  # a record at a time
             sent += self._tls.write(memoryview(data)[sent:])

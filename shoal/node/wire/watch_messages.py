@@ -61,8 +61,8 @@ def encode_wait(index: int, timeout: float | None, command: bytes) -> bytes:
     Args:
         index: The `index` of an earlier result. The server waits for a change after that index.
         timeout: Seconds after which the server responds even if nothing has changed. If `timeout`
-            is None, the request waits for a lock: the server responds when the lock is free and
-            this client is first in the lock's queue.
+            is None, the request waits for a lock. When the lock is free, the server responds to the
+            request that has waited longest at that server.
         command: The encoded read.
 
     >>> decode_wait(encode_wait(7, 2.5, b"get a"))
