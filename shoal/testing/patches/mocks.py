@@ -1,6 +1,7 @@
 """Detects the patches, such as mocks, that a test has applied to the program's modules.
 
-The simulator applies the same patches to each process's copy of those modules.
+Each simulated process has a separate copy of those modules, and the simulator applies the same
+patches to each copy.
 """
 
 from __future__ import annotations
@@ -26,8 +27,7 @@ class _Seen:
     """A module's state before a test patched it.
 
     Attributes:
-        values: The original value of each of the module's globals that code in another module has
-            overwritten, by name.
+        values: The original values of the globals that other modules have overwritten, by name.
         objects: For each global that is a class or an instance, a copy of its original attributes,
             by the global's name.
     """

@@ -44,9 +44,10 @@ _REUSE_PORT: Final = (socket.SOL_SOCKET, getattr(socket, "SO_REUSEPORT", None))
 
 
 def _part() -> Part | None:
-    """Return the calling code's process part (application or Shoal's I/O thread), or None.
+    """Return the `Part` of a simulated process that is running; None outside a simulation.
 
-    Unlike `HERE.get()`, this function also works in an empty `contextvars` context.
+    A `Part` is either the application or Shoal's I/O thread. Unlike `HERE.get()`, this function
+    also works in an empty `contextvars` context.
     """
     if Running.world is None:
         return None

@@ -18,9 +18,10 @@ Listener = Callable[[Part, str, bool], None]
 
 
 def speaker() -> Part | None:
-    """Return the application part of the calling simulated process, whose output is captured.
+    """Return the caller's `Part` if the caller's output must be captured, and None otherwise.
 
-    Return None in the test, on Shoal's I/O thread, and outside a simulation.
+    Output is captured for the application code of a simulated process. Return None in the test, on
+    Shoal's I/O thread, and outside a simulation.
     """
     here = HERE.get()
     if here is None or here.process.is_test or here is here.process.engine:
@@ -182,7 +183,7 @@ CHANGES: Final = ((logging.Logger, "callHandlers", _call_handlers),)
 
 @contextmanager
 def shared_loggers() -> Iterator[None]:
-    """Put loggers created in the `with` block in the test's registry, not the process's."""
+    """Use the test's logger registry instead of the process's registry during a `with` block."""
     manager = logging.root.manager
     own = manager.loggerDict
     manager.loggerDict = own if Logs.shared is None else Logs.shared

@@ -1,7 +1,7 @@
-"""Installs the replacements of the standard library for the duration of one simulation.
+"""Replaces parts of the standard library for the duration of one simulation.
 
-Each replacement calls the original function if the caller is not part of a simulated process. While
-a library is being imported, all patches are removed, so that no library keeps a replacement
+Each replacement calls the original function if the caller is outside the simulation. While a
+library is being imported, all patches are removed, so that no library keeps a replacement
 afterwards.
 """
 
@@ -90,7 +90,10 @@ class _Patches:
         return removed[::-1]
 
     def load(self, spec: ModuleSpec) -> Any:
-        """Import a module, with the patches removed unless the module belongs to the program."""
+        """Import a module. While a library module is imported, the patches are removed.
+
+        The program's own modules are imported with the patches installed.
+        """
         if not is_simulated() or imports.is_program_spec(spec):
             return _LOAD(spec)
         had_uvloop, state = "uvloop" in sys.modules, random.getstate()
@@ -187,7 +190,7 @@ _REAL_SEED: Final = Random.seed
 
 
 class _Mailboxes:
-    """Gives each process's application and I/O thread a separate `Mailbox`.
+    """Gives each process two `Mailbox` objects: one for the application, one for the I/O thread.
 
     A mailbox is a queue for results that other threads send to an event loop.
 

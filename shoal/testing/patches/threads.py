@@ -132,7 +132,10 @@ def _start(thread: threading.Thread) -> None:
 
 
 async def _live(simulated: SimulatedThread[None], name: str, process: Process) -> None:
-    """Run a thread; fail the test if the thread raises an error that no fault can cause."""
+    """Run a simulated thread, and fail the test if the thread raises an unexpected exception.
+
+    An exception that an injected fault can cause, such as `OSError`, does not fail the test.
+    """
     world = Running.world
     try:
         await simulated.run()

@@ -1,1 +1,1 @@
-"""Runs a test once per seed, and reports a failure with a reduced set of faults that causes it."""
+"""Runs a test once per seed, and searches for a small set of faults that reproduces a failure."""

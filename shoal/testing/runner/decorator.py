@@ -1,4 +1,4 @@
-"""The `faults` decorator: runs a test once per seed, and reports a failure with its faults."""
+"""The `faults` decorator: runs a test once per seed, and reports which faults caused a failure."""
 
 from __future__ import annotations
 
@@ -255,7 +255,7 @@ class _Runner:
         return play(self.test, seed, self.names, kept, picture, without=self.without)
 
     def run(self, seed: int, kept: Sequence[int] | None = None) -> Coverage:
-        """Run the test with one seed, and return its `Coverage`; raise `Failed` on failure."""
+        """Run the test with one seed, and return the run's statistics, or raise `Failed`."""
         __tracebackhide__ = True
         world = self._play(seed, kept)._world  # noqa: SLF001
         if self.twice:
@@ -268,7 +268,7 @@ class _Runner:
             raise AssertionError(f"seed {seed} is not deterministic: {difference}") from None
 
     def check(self, seed: int, kept: Sequence[int] | None = None) -> Coverage:
-        """Run the test with one seed, and return the seed's `Coverage`.
+        """Run the test with one seed, and return the run's statistics, such as the fault counts.
 
         If the test fails, raise the test's exception with the failure report attached as a note.
         Before that, shrink the set of faults, unless `kept` specifies the faults or the exception
