@@ -97,10 +97,10 @@ class Scenario:
     virtual_minutes: float
 
     async def run(self, cluster: Cluster) -> None:
-        """Start a Shoal server on each host, and run each of `calls` on its host at its time.
+        """Start a Shoal server on each host, and make the scheduled `calls`.
 
-        A call is skipped if its host is down at that time. A `ShoalError` or `TimeoutError` from a
-        call is ignored, because faults cause these errors.
+        A call is skipped if its host is down at the scheduled time. A `ShoalError` or
+        `TimeoutError` from a call is ignored, because faults cause these errors.
         """
         is_async = not self.calls or any(iscoroutinefunction(call.function) for call in self.calls)
         main = self._serve if is_async else self._serve_blocking
@@ -172,7 +172,7 @@ def calls(
 
     Args:
         function: Called as `function(node, *arguments)`. An async function gets a `shoal.Node`, and
-            a blocking function gets a `shoal.sync.Node`.
+            a blocking function gets a `shoal.sync.Node`. One scenario cannot mix the two kinds.
         arguments: One strategy for each argument.
     """
 

@@ -1,7 +1,7 @@
 """HTML pages that replay the run of a cluster.
 
-    shoal visualise election --seed 7       a scenario
-    shoal visualise n1.jsonl n2.jsonl       records of simulators or nodes
+    shoal visualise election --seed 7       # replay a built-in scenario
+    shoal visualise n1.jsonl n2.jsonl       # replay trace files of simulators or real nodes
 
 The context manager `filmed` writes an HTML replay of a failed `raft`, `memberlist` or `serfevents`
 simulation. The context manager `recorded` writes a trace file of a real member or node. The format

@@ -1,7 +1,7 @@
 """The scenarios of `shoal visualise`: seeded simulations that each show one protocol feature.
 
-Each scenario function receives a `Director`, uses the `Director` to create simulated clusters whose
-traces are recorded, and runs the clusters.
+A scenario is a function that runs a simulation. Its argument is a `Director`, which creates
+simulated clusters and collects their traces.
 """
 
 from __future__ import annotations

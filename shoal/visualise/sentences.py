@@ -1,4 +1,4 @@
-"""Explains each trace record in one sentence, using the terms of the protocol's paper.
+"""Explains the messages, events and faults in a trace, using the terms of the protocol's paper.
 
 This module defines the sentences, and does not depend on the HTML page.
 """

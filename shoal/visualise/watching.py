@@ -50,7 +50,7 @@ def filmed(cluster: Any, path: str | PathLike[str], *, last: float = LAST) -> It
     """If the block raises `AssertionError`, write an HTML replay of the final seconds.
 
         with filmed(cluster, "failure.html"):
-            play(scenario, cluster)
+            cluster.run(60.0)
 
     The `AssertionError` is re-raised with a note that gives the path of the HTML file.
 

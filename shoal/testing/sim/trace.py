@@ -9,7 +9,7 @@ from attrs import define
 
 
 class Kind(Enum):
-    """The type of an event. The value formats the event's text in `Cluster.story`."""
+    """The type of an event. Each enum value is the format string for `Event.text`."""
 
     START = "starts"
     KILL = "is killed"

@@ -95,9 +95,9 @@ class World:
             or "etcd").
         sockets: The sockets that the programs open themselves.
         trace: The recorded events.
-        ambushes: The pending faults, by trigger point, such as `BEFORE`. When a program reaches a
-            trigger point, the fault's function is called with the program's host and a description
-            of the location.
+        ambushes: The faults that wait for a program to reach a trigger point, such as "before a
+            call". Maps each trigger point to a function that injects the fault. The function is
+            called with the program's host and a description of the location.
         calm: The virtual time after which no more faults are injected.
         injected: The number of faults of each kind that have taken effect.
         healed: The virtual time at which the last injected fault ends.
@@ -211,7 +211,7 @@ class World:
             endpoint.is_closed = True
 
     def programs(self) -> list[Host]:
-        """Return the hosts that run the program."""
+        """Return the hosts that run the program under test."""
         return [host for host in self.hosts.values() if not host.process.is_test]
 
     def copies(self) -> dict[str, tuple[int, int]]:
