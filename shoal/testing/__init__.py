@@ -7,7 +7,7 @@ manual is docs/how-to/testing.md.
 | module | responsibility |
 |---|---|
 | cluster.py, checks.py, holders.py | `Cluster` and its checks |
-| strategies.py | Hypothesis strategies for calls and faults |
+| strategies.py | Hypothesis strategies that generate faults and calls to your functions |
 | runner/ | seeds, shrinking, pytest and unittest, reports |
 | sim/ | hosts, processes, the event loop, sockets, disks and faults |
 | patches/ | replacements for the standard library inside a simulation |

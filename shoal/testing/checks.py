@@ -100,8 +100,9 @@ class Checks:
         Args:
             pattern: A regular expression for the line that acknowledges a value, such as
                 `r"accepts (\S+)"`.
-            among: The values that were not lost, such as `cluster.found(r"ships (\S+)")`. The
-                default is the store's keys, which are read once all replicas agree.
+            among: The values that were not lost, such as `cluster.found(r"ships (\S+)")`. By
+                default, the check uses the keys of the cluster's key-value store, which are read
+                once all replicas agree.
             timeout: Virtual seconds to wait for all acknowledged values to appear in `among`; 30 by
                 default. Without `among`, the check instead waits for the replicas to agree, with a
                 timeout of at least 30 seconds.
@@ -179,15 +180,15 @@ class Checks:
     def check_one_holder(self, begins: str, ends: str, *, step: float = 0.0) -> None:
         r"""Assert mutual exclusion: no two processes hold the same resource at the same time.
 
-        A process holds a resource from a line that matches `begins` until a line that matches
-        `ends`, or until the process dies. A process does not count as a holder while it is paused,
-        or in the first 0.1 s after it acquires the resource. A process also does not count in the
-        first 0.1 s after it resumes, because the process needs time to notice that it lost a lock
-        during the pause.
+        A process starts to hold a resource when it prints a line that matches `begins`. The hold
+        ends when the process prints a line that matches `ends`, or dies. A process does not count
+        as a holder while it is paused, or in the first 0.1 s after it acquires the resource. A
+        process also does not count in the first 0.1 s after it resumes, because the process needs
+        time to notice that it lost a lock during the pause.
 
         If both patterns have a capture group, mutual exclusion is also checked between the threads
-        and tasks of each process. For this check, the thread or task that prints the `begins` line
-        must also print the `ends` line.
+        and tasks of each process. This additional check skips a hold unless the same thread or task
+        prints both the `begins` line and the `ends` line.
 
         Args:
             begins: Matches the line that reports the acquisition of a resource, such as
@@ -230,7 +231,8 @@ class Checks:
             most: The maximum number of concurrent activities.
             begins: Matches the start of one activity, such as `r"begins (\w+)"`. The first capture
                 group, or else the whole match, identifies the activity within its process.
-            ends: Matches the end of the same activity.
+            ends: Matches the end of an activity. The first capture group identifies the activity.
+                If the pattern has no group, a matching line ends all activities of the process.
             step: Seconds for which the limit may be exceeded; see `check_one_holder`.
         """
         active: list[Span] = []
@@ -248,7 +250,8 @@ class Checks:
             await cluster.call(Read("stock"), shop.read_stock())
 
         Args:
-            request: The operation as an input of the linearizability model; see `kvstore.testing`.
+            request: A description of the operation that the linearizability model accepts, such as
+                `Read("stock")`; see `kvstore.testing`.
             work: An awaitable that performs the operation and returns the operation's result. If
                 `work` raises, the operation may or may not have taken effect.
         """
@@ -330,7 +333,7 @@ class _Found(list[Any]):
         self._pattern, self._lines = pattern, lines
 
     def values(self) -> list[str]:
-        """Return the values of all matches, including lines printed after this list was created."""
+        """Search all lines printed so far again, and return the value of each match."""
         return _found(self._pattern, self._lines)
 
 

@@ -115,10 +115,11 @@ class Cluster(Checks):
             arguments: A function that takes a host and returns the arguments of `main` on that
                 host. The host has a `name`, an IP `address`, a `directory`, `peers` (the names of
                 the other hosts) and `others` (the addresses that a `Node` joins). The arguments are
-                also put in `sys.argv`. A function with the signature `main(argv)` receives the
-                arguments as one list. By default, the parameter names of `main` determine the
-                arguments. `name` receives the host's name. `address` or `bind` receives the host's
-                address as `IP:7946`. `others` or `join` receives the other hosts' addresses.
+                also put in `sys.argv`. If `main` has the signature `main(argv)`, it receives the
+                arguments as one list. If `arguments` is omitted, the parameter names of `main`
+                determine the arguments. A parameter called `name` receives the host's name.
+                `address` or `bind` receives the host's address as `IP:7946`. `others` or `join`
+                receives the other hosts' addresses.
             environment: A function that takes a host and returns additional environment variables
                 for the host's processes.
             merge_stderr: Treat lines on standard error, where `logging` writes by default, as

@@ -101,8 +101,8 @@ def overlap_within_process(  # noqa: C901 - one pass over the trace
     Return the two periods if they overlap by more than `notice` seconds, and otherwise None.
 
     A period is checked only if the same thread or task prints both the line that matches `begins`
-    and the line that matches `ends`. If different threads print the two lines, the holder may be
-    the whole process instead of one thread.
+    and the line that matches `ends`. Other periods are skipped, because the resource may then
+    belong to the whole process instead of one thread.
     """
     begin, end = re.compile(begins), re.compile(ends)
     if not (begin.groups and end.groups):

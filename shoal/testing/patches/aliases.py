@@ -88,7 +88,8 @@ def _values(defaults: Any) -> Iterable[object]:
 def _functions(module: ModuleType) -> Iterator[FunctionType]:
     """Return the functions of a module, and the methods of its classes.
 
-    Only the type of each value is inspected, because attribute access on a proxy has side effects.
+    Each value is classified with `type()` instead of `isinstance()`. A global may be a proxy
+    object, and reading a proxy's attributes can have side effects.
     """
     for value in list(vars(module).values()):
         if type(value) is FunctionType and value.__module__ == module.__name__:

@@ -1,7 +1,8 @@
 """Virtual time for the `time` and `datetime` modules.
 
-The time-machine library redirects the wall clock inside the interpreter, so `datetime.datetime`
-remains the real class. The monotonic clocks and `sleep` are replaced here.
+The time-machine library patches the interpreter's C functions that read the wall clock, so
+`datetime.datetime` does not have to be replaced with a fake class. This module replaces the
+monotonic clocks and `sleep`.
 """
 
 from __future__ import annotations

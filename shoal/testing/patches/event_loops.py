@@ -70,7 +70,7 @@ async def _cancel(tasks: Tasks) -> None:
 
 
 async def run_main(work: Awaitable[_T]) -> _T:
-    """Run a program's coroutine like `asyncio.run`: afterwards, cancel the remaining tasks."""
+    """Run a program's coroutine and then cancel the remaining tasks, as `asyncio.run` does."""
     tasks: Tasks = {}
     try:
         result = await _run_task(work, tasks, copy_context())

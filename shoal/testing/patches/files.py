@@ -77,9 +77,9 @@ def _host() -> Host:
 def _is_killed() -> bool:
     """Return whether the calling code belongs to a simulated process that was killed.
 
-    A killed process's reads go directly to the real file system, because reads have no side
-    effects. Such reads must succeed, because tools such as coverage.py may read source files at any
-    point, even while the killed process's stack unwinds.
+    A killed process gets `Killed` when it opens a file for writing, but may still read files. Reads
+    must succeed, because tools such as coverage.py may read source files at any point, even while
+    the killed process's stack unwinds.
     """
     process = program()
     return process is not None and process.is_dead
@@ -231,7 +231,7 @@ def enter_directory(process: Process) -> None:
 
 
 def _reading(name: str, *, listing: bool = False) -> Change:
-    """Return a patch for `os.<name>`, a function that reads a path.
+    """Return a patch for `os.<name>`, a function such as `os.stat` that inspects a path.
 
     Before calling the original, the patch copies the requested file from the test's working
     directory to the host's disk, if the host has not used that path yet.

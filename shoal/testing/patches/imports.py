@@ -1,8 +1,8 @@
 """Gives each simulated process its own copies of the program's modules.
 
-The program consists of all source modules outside the standard library, Shoal and installed
-packages, excluding tests. If the `main` function passed to `Cluster.run` belongs to an installed
-distribution, that distribution also counts as part of the program.
+A source module is part of the program unless it is a test module or belongs to the standard
+library, to Shoal or to an installed package. If the `main` function passed to `Cluster.run` belongs
+to an installed distribution, that distribution also counts as part of the program.
 """
 
 from __future__ import annotations
