@@ -42,7 +42,7 @@ class Client(StoreMethods[client.Client]):
 
     @property
     def name(self) -> str:
-        """The client's name, which is used in logs and as the default value in an election."""
+        """The client's name, used in logs and as the default `value` of `Election.lead`."""
         return self._original.name
 
     @property

@@ -116,8 +116,8 @@ class Lock(Acquirable[Hold]):
     def fencing(self) -> int:
         """The fencing token of the current hold, or of the last hold after its release.
 
-        The value is 0 if the lock was never acquired, and while a hold is lost and not yet
-        released.
+        The value is 0 if the lock was never acquired. The value is also 0 from the time a hold is
+        lost until that hold is released.
         """
         acquisition = self._resource.current(threading.get_ident())
         return 0 if acquisition is None else acquisition.fencing

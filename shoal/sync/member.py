@@ -27,7 +27,7 @@ _Original = TypeVar("_Original", bound=member.Member)
 
 
 class Responses(Items[QueryAnswered]):
-    """The responses to one query, for a `for` loop. The responses can be iterated only once."""
+    """An iterator over the responses to one query. The responses can be read only once."""
 
     def __init__(self, wrapper: BlockingWrapper[Any], responses: QueryResponses) -> None:
         super().__init__(wrapper, responses)
@@ -112,7 +112,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         return self._call(lambda: self._original.nearest(count))
 
     def distance(self, name: str | Peer) -> float:
-        """Return the estimated round-trip time to a member in seconds; `inf` without an estimate.
+        """Return the estimated round-trip time to a member in seconds, or `inf` if unknown.
 
         Args:
             name: The member's name, or its `Peer` record.
@@ -172,12 +172,11 @@ class MemberMethods(BlockingWrapper[_Original]):
 
         Args:
             name: The event's name.
-            payload: The event's data. The encoded event, which includes the name, the payload and a
-                few dozen bytes of overhead, may have at most 512 bytes, unless `limits` allows
-                more.
+            payload: The event's data. The encoded event (name, payload and a small header) may have
+                at most 512 bytes, unless the member's `limits` argument sets another size.
             coalesce: Whether a newer event with the same name may replace this event before
-                delivery. A receiving `Member` coalesces events only if its `limits` sets
-                `user_coalesce_period`.
+                delivery. A receiving `Member` coalesces events only if its `limits` argument sets
+                both `user_coalesce_period` and `user_quiescent_period`.
 
         Raises:
             Refused: The event is too large, or the member is leaving.
@@ -196,8 +195,10 @@ class MemberMethods(BlockingWrapper[_Original]):
     def events(self, *, limit: int = EVENTS_MAX) -> Items[Event]:
         """Return an iterator over future events; see `shoal.member.streams.Events`.
 
-        The iterator ends when this member leaves or is closed. The iterator raises `NameTaken` if
-        this member loses a name conflict with another member.
+        If this member leaves or is closed while a thread is waiting for the next event, the
+        iteration ends normally. A read that starts after `leave` or `close` has returned raises
+        `RuntimeError`. The iterator raises `NameTaken` if this member loses a name conflict with
+        another member.
 
         Args:
             limit: The maximum number of buffered events. Beyond this limit, the oldest events are
@@ -218,8 +219,8 @@ class MemberMethods(BlockingWrapper[_Original]):
 
         Args:
             name: The query's name.
-            payload: The query's data. The whole encoded query, including its name and filters, may
-                have at most 1024 bytes, unless `limits` allows more.
+            payload: The query's data. The encoded query (name, payload, filters and a header) may
+                have at most 1024 bytes, unless the member's `limits` argument sets another size.
             nodes: Query only the members with these names; None for all members.
             tags: Maps tag names to regular expressions in Go's RE2 syntax. Only members whose tag
                 values match all of the expressions are queried. An expression may match any part of
@@ -255,9 +256,9 @@ class Member(MemberMethods[member.Member]):
     Args:
         name: The member's name, which must be unique in the cluster.
         bind: `HOST:PORT` to listen on, for UDP and TCP; port 0 selects a free port.
-        advertise: The address at which other members reach this member, if it differs from `bind`.
-            By default, a member that listens on `0.0.0.0` advertises the host's address, and
-            updates the advertised address when the host's address changes.
+        advertise: The `IP` or `IP:PORT` at which other members reach this member, if that address
+            differs from `bind`. By default, a member that listens on `0.0.0.0` advertises the
+            host's address, and updates the advertised address when the host's address changes.
         join: The seed members to contact, each as `HOST`, `HOST:PORT` or the `address` of a member.
             The list may include this member. Each join attempt resolves a host name to all of its
             addresses. Until a seed responds, this member forms a single-member cluster and keeps
@@ -270,8 +271,9 @@ class Member(MemberMethods[member.Member]):
             rejoin the cluster after a restart.
         profile: The name of a timing preset, or a `memberlist.Config`. The presets are `lan`, `wan`
             and `local` (all members on one host).
-        limits: The limits on events and queries. The default is Serf's limits, with the query
-            timeout and the delay after a leave scaled to the gossip interval of `profile`.
+        limits: The limits on events and queries. By default, Serf's limits apply. The default query
+            timeout is proportional to the gossip interval of `profile`. So is the default time that
+            `leave` waits for its announcement to spread.
 
     Raises:
         ValueError, TypeError: An argument is invalid.

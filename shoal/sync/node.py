@@ -28,8 +28,8 @@ _T = TypeVar("_T")
 class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
     """A node for programs without asyncio, with the methods of `shoal.Node`.
 
-    A `with node.lock(...)` block cannot be interrupted when its lock is lost. Check `is_held`
-    before each step that only the holder may take. If the lock was lost, exiting the block raises
+    A `with node.lock(...)` block is not interrupted when its lock is lost. Check `is_held` before
+    each step that only the holder may take. If the lock was lost, exiting the block raises
     `LockLost`.
 
     Args:
@@ -45,7 +45,7 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         timeout: Seconds after which a request to the store fails.
         consensus: A `raft.Config` with the timeouts and limits of Raft. The option `reuse_ids`,
             which lets a removed server rejoin with the same ID, is always enabled. Reusing an ID is
-            safe because a server with a new disk gets a new ID.
+            safe because a server keeps its ID only as long as it keeps its Raft log.
         bind: The address on which the node listens for gossip; see `Member`.
         advertise: The gossip address that other members use to reach this node; see `Member`.
         join: The addresses of existing members through which to join the cluster; see `Member`.
@@ -55,8 +55,9 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         profile: The gossip timing profile; see `Member`.
         limits: The `serfevents.Config` for events and queries; see `Member`.
         tls: Certificates for connections to the store, instead of the certificates derived from
-            `key`. Pass an `ssl.SSLContext`, or three PEM files: the certificate authority, this
-            node's certificate and its private key. The files are reloaded when they change.
+            `key`. Pass an `ssl.SSLContext`, or a tuple with the paths of three PEM files: the
+            certificate authority, this node's certificate and its private key. The files are
+            reloaded when they change.
         advertise_store_port: The port at which other nodes reach the store, if it is not
             `store_port`, for example behind NAT; 0 to advertise `store_port`.
         replicated: The classes of the replicated objects that this server runs, by object name.
@@ -127,7 +128,8 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         """Return the cluster's status: its `leader`, `voters`, `learners` and `has_quorum`.
 
         Args:
-            timeout: Seconds to wait for a quorum. The method then requests a server's status, and
-                waits up to `timeout` seconds again for the response.
+            timeout: Seconds to wait for a quorum. With or without a quorum, the method then
+                requests a server's status, and waits up to `timeout` seconds again for the
+                response.
         """
         return self._run(self._original.status(timeout=timeout))

@@ -24,7 +24,7 @@ class StaleReplicated(Generic[_T]):
     def call(
         self, method: Callable[Concatenate[_T, _P], _R], /, *args: _P.args, **kwargs: _P.kwargs
     ) -> _R:
-        """Call a `@shoal.reads` method like `Replicated.call`, but without requiring a quorum."""
+        """Call a `@shoal.reads` method on a single replica, without requiring a quorum."""
         caller = self._caller
         found, request = caller.encode(method, args, kwargs, stale=True)
         result: _R = caller.decode(found, self._run(caller.send(found, request, stale=True)))

@@ -42,8 +42,7 @@ class Watch(Items[Event]):
         Pass the revision as `after=` to resume the watch.
 
         A transaction can produce several events with the same revision. For a watch without
-        `after=`, this property is None until the iterator has returned all events that have the
-        same revision as its first event.
+        `after=`, this property is None until all events of one revision have been returned.
         """
         return self._original.revision
 
@@ -77,7 +76,8 @@ class Election(_Blocking[election.Election]):
     def observe(self) -> Items[Leader | None]:
         """Return an iterator that yields the current leader and then each new leader.
 
-        The iterator yields None when there is no leader.
+        The iterator yields None when there is no leader. An observer that is disconnected or falls
+        far behind may miss some leaders.
         """
         return Items(self._wrapper, self._original.observe())
 
@@ -102,9 +102,9 @@ class Queue(_Blocking[queue.Queue]):
         """Return a context manager that waits for the oldest available job, and yields it.
 
         The job is deleted when the block ends normally. If the block raises an exception or the
-        worker dies, the job becomes available again at its original position. If the worker loses
-        its claim on the job, for example because the queue's `ttl` expires during an outage, the
-        block is not interrupted, but exiting the block raises `LockLost`.
+        worker dies, the job becomes available again at its original position. A worker can lose its
+        claim on the job, for example if an outage lasts longer than the queue's `ttl`. The block is
+        not interrupted in that case, but exiting the block raises `LockLost`.
 
         Args:
             timeout: Seconds to wait for a job before `LockTimeout` is raised; 0 for a single

@@ -81,7 +81,9 @@ class StoreMethods(BlockingWrapper[_Original]):
         return self._run(self._original.list(prefix, stale=stale))
 
     def keys(self, prefix: str = "", *, separator: str = "") -> Sequence[str]:
-        """Return the keys that begin with `prefix`, sorted, and read at the same store revision.
+        """Return the keys that begin with `prefix`, in sorted order.
+
+        All keys are read at the same store revision.
 
         Args:
             prefix: The prefix.
@@ -115,12 +117,12 @@ class StoreMethods(BlockingWrapper[_Original]):
         return self._run(self._original.transact(*operations, when=when, otherwise=otherwise))
 
     def watch(self, key: str, *, after: int | None = None) -> Watch:
-        """Return an iterator that yields a key's current value and then each change to the key.
+        """Return an iterator that yields an event for a key's current value and for each change.
 
         A missing key produces no initial event. To wait for the deletion of a key that you have
-        read, pass its `mod_revision` as `after`, because the key may be deleted before the watch
-        starts. The iterator raises `WatchLost` if it cannot deliver every change. Call `close` on
-        the iterator to end the watch.
+        read, pass its `mod_revision` as `after`. Otherwise you would miss a deletion that occurs
+        before the watch starts. The iterator raises `WatchLost` if it cannot deliver every change.
+        Call `close` on the iterator to end the watch.
 
         Args:
             key: The key.
