@@ -1,9 +1,9 @@
 """The delivery state of one watch: its queued changes and its position in the store's history.
 
-Changes are never copied. A watch queues a bounded number of references to changes, and reads later
-changes from the history, which all watches share. A watch that is not polled does not delay other
-watches. If the history discards changes that a watch has not read yet, the watch ends with a final
-batch of the kind "lost".
+Changes are never copied. A watch queues a bounded number of references to changes. If the queue
+fills up, the watch later reads the remaining changes from the history, which all watches share. A
+watch that is not polled does not delay other watches. If the history discards changes that a watch
+has not read yet, the watch ends with a final batch of the kind "lost".
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
 """A ZooKeeper server without a network: nodes, transactions, sessions and expiry.
 
 Use this module to port a program from ZooKeeper, or to replace ZooKeeper in tests. Responses,
-stats, error codes and events match ZooKeeper 3.8; the package docstring lists the differences. A
-transaction's zxid is the index of the store command that executes the transaction. A write request
-consumes a zxid even if it fails, unless its packet is too large or its session has ended. Opening,
-pinging or closing a session also consumes a zxid. The `nodes` module describes how nodes are
-stored.
+stats, error codes and events match ZooKeeper 3.8, except for the differences that the package
+docstring lists. The `nodes` module describes how nodes are stored.
+
+A transaction's zxid is the index of the store command that executes the transaction. A write
+request consumes a zxid even if it fails, unless its packet is too large or its session has ended.
+Opening, pinging or closing a session also consumes a zxid.
 
 The server has no clock of its own: time advances only through the `now` arguments of its methods,
 in milliseconds. `tick` expires sessions, containers and TTL nodes.
@@ -206,7 +207,7 @@ class Zookeeper:
         return tuple(ended)
 
     def publish(self, applied: Applied) -> None:
-        """Report a command that was applied directly to the store, bypassing this class.
+        """Notify this server of a command that other code has applied directly to the store.
 
         The call triggers the affected watches, and updates the tracking of expiry and quotas.
         """

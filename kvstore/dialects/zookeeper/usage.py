@@ -42,8 +42,8 @@ class Usage:
     def of(self, path: str) -> tuple[int, int]:
         """Return the number of nodes in a path's subtree, and the size of their data in bytes.
 
-        Complexity: O(1); O(nodes in the subtree) for the first call, and after a change to the
-        store that was not passed to `notice`.
+        The first call for a path scans the subtree, and later calls take constant time. The scan is
+        repeated after a change to the store that was not passed to `notice`.
         """
         end = self._store.state.tree.history.sequence
         if self._noticed != end:

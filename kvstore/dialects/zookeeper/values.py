@@ -105,8 +105,8 @@ class Stat:
         mtime: The time at which the data was last set, in milliseconds.
         version: The number of times that the node's data was set.
         cversion: The number of times that a child was created or deleted.
-        aversion: The version of the node's access control list. The dialect has no such lists, and
-            reports 0.
+        aversion: The version of the node's access control list. This package does not store access
+            control lists, and reports 0.
         ephemeralOwner: The ID of the owning session for an ephemeral node; otherwise 0.
         dataLength: The size of the data, in bytes.
         numChildren: The number of children.

@@ -2,8 +2,9 @@
 
 There are two tables: data watches and child watches. A session has at most one watch of each kind
 on a path, and setting the watch again replaces the watch's mode (one-time, persistent or
-recursive). A persistent watch is stored in both tables. As in ZooKeeper 3.8, a read with a watch on
-the same path turns the entry in one of the tables into a one-time watch (ZOOKEEPER-4466).
+recursive). A persistent watch is stored in both tables. If the session later reads the same path
+with a watch, the read's one-time watch replaces the persistent watch in one of the tables.
+ZooKeeper 3.8 behaves in the same way (ZOOKEEPER-4466).
 
 Source: ZooKeeper WatchManager.java (triggerWatch), DataTree.java.
 """
@@ -77,7 +78,7 @@ class _Table:
     def _recursive_at(self, path: str) -> list[str]:
         """Return the paths, among `path` and its ancestors, that have a recursive watch.
 
-        Complexity: O(levels) or O(recursive watches), whichever is less.
+        Complexity: O(depth of `path`) or O(paths with a recursive watch), whichever is less.
         """
         if len(self._recursive) <= path.count("/"):
             return [watched for watched in self._recursive if is_at_or_below(path, watched)]
