@@ -7,17 +7,17 @@ plain values, and either creates its own store or uses one that you pass.
 
 - A dialect reads no clock; the store's time advances only with the `now` argument (milliseconds) of
   requests. Leases, sessions and TTLs expire when you call `tick(now)`.
-- Several server objects of a dialect can share one store. All the state that Consul, etcd or
-  ZooKeeper would replicate is in the store. Two server objects therefore respond identically,
-  whether they use the same store, two replicas of the store, or a store and a copy restored from
-  its snapshot.
+- Several server objects, such as instances of `Consul`, can share one store. All the state that
+  Consul, etcd or ZooKeeper would replicate is in the store. Two server objects therefore respond
+  identically, whether they use the same store, two replicas of the store, or a store and a copy
+  restored from its snapshot.
 - Create the store with the dialect's `CONFIG`. `CONFIG` can differ between releases, so a replica
   that replays a log from its first entry must specify the configuration that the log started with.
   A snapshot contains its configuration.
-- If code outside the dialect also changes the store, notify the dialect. For ZooKeeper, call
-  `publish` with the return value of each `Store.apply` call that is made outside the dialect. For
-  etcd, call `note_changes` before the store is compacted, so that watches do not lose unreported
-  changes.
+- If code outside the dialect also changes the store, the ZooKeeper and etcd dialects must be
+  notified. For ZooKeeper, call `publish` with the return value of each `Store.apply` call that is
+  made outside the dialect. For etcd, call `note_changes` before the store is compacted, so that
+  watches do not lose unreported changes.
 
 The tests compare the dialects with real etcd 3.4 and ZooKeeper 3.8 servers on random operations.
 Consul's messages and rules were observed on Consul 1.10. Each subpackage lists its differences from

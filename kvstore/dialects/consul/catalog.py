@@ -1,7 +1,8 @@
 r"""The catalog: the nodes that sessions belong to, and the health checks of those nodes.
 
 Each catalog node is stored under the key "\0consul/nodes/NODE", so every replica of the store has
-the same catalog. The leading NUL marks the key as hidden.
+the same catalog. The leading NUL marks the key as hidden, so range reads and watches of the whole
+store skip the key.
 """
 
 from __future__ import annotations

@@ -135,7 +135,7 @@ class Consul(Sessions):
         return self._done(Delete(key, cas), now)
 
     def txn(self, operations: Sequence[KVOp], *, now: int | None = None) -> TxnAnswer:
-        """Run operations atomically. If any fails, none takes effect and all errors are returned.
+        """Run operations atomically. If any fails, none takes effect and the errors are returned.
 
         As in Consul, a deletion adds nothing to the response's results, and `get-tree` adds one
         result for each matching key.

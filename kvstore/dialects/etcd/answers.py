@@ -51,7 +51,7 @@ _ERRORS: Final[Mapping[type[Refusal], tuple[Code, str]]] = {
 
 
 def error_of(kind: type[Refusal]) -> EtcdError:
-    """Return the etcd error that corresponds to `kind`, one of the store's `Refusal` classes."""
+    """Return the etcd error for `kind`, which must be a `Refusal` class that `_ERRORS` lists."""
     code, words = _ERRORS[kind]
     return EtcdError(code, f"etcdserver: {words}")
 

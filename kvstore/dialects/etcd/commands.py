@@ -48,7 +48,7 @@ def command_of(request: RequestOp, compacted: int = 0) -> Operation:
     """Return the store command for a request.
 
     Args:
-        request: A request that `requests.check` accepts.
+        request: A request that `kvstore.dialects.etcd.requests.check` accepts.
         compacted: The revision of the last etcd compaction, or 0 if there was none. A read at a
             revision below `compacted` is converted to a read at revision 0, so that the store
             rejects the read with `Compacted`.
