@@ -2,11 +2,12 @@
 
 A watch on a prefix that ends with the directory separator is found by looking up each parent
 directory of the key. Any other non-empty prefix ends in the middle of a name, and is called a
-partial prefix. The index records the lengths of the partial prefixes in each directory, and looks
-up the changed key's prefix of each recorded length. The watches that select every key in a
-directory are cached under the directory's number in the store's directory table. Finding those
-watches therefore usually costs one lookup, regardless of the number of watches. Ranges are kept in
-an interval tree.
+partial prefix. The index records the lengths of the partial prefixes in each directory. To match a
+key, the index truncates the key to each of those lengths and looks up the result.
+
+The watches that select every key in a directory are cached under the directory's number in the
+store's directory table. Finding those watches therefore usually costs one lookup, regardless of the
+number of watches. Ranges are kept in an interval tree.
 """
 
 from __future__ import annotations
@@ -48,10 +49,10 @@ class WatchIndex(Generic[WatchT]):
             but `remember` requires the store's separator.
 
     Attributes:
-        remembered: For each directory, the cached watches that select all of its keys. Position n +
-            1 belongs to directory number n, and holds UNKNOWN if nothing is cached, or None if
-            `remember` returned None. Position 0 holds the watches on the empty prefix, for keys
-            without a directory. Call `forget` when directory numbers are reused.
+        remembered: For each directory, the cached watches that select all of its keys. Directory
+            number n is at position n + 1. The item is UNKNOWN if nothing is cached yet, and None if
+            the directory is too deep (see `remember`). Position 0 holds the watches on the empty
+            prefix, for keys without a directory. Call `forget` when directory numbers are reused.
         has_more: Whether the index holds any watch on an exact key, a partial prefix or a range. If
             so, callers must call `more` in addition to `remember`.
     """
@@ -116,7 +117,7 @@ class WatchIndex(Generic[WatchT]):
         return found
 
     def more(self, directory: str, key: str) -> Sequence[WatchT]:
-        """Return the watches that select `key` but are not cached for its whole directory.
+        """Return the watches that select `key` and that `remember` does not cover.
 
         These are the watches on the exact key, on ranges, and on prefixes that end in the middle of
         a name in `directory`.
@@ -176,7 +177,7 @@ class WatchIndex(Generic[WatchT]):
     # --- internals
 
     def _by_partial(self, directory: str, text: str) -> list[WatchT]:
-        """Return the watches on prefixes of `text` that end inside a name in `directory`.
+        """Return the watches whose partial prefix is in `directory` and matches `text`.
 
         Args:
             directory: The path of the parent directory of `text`, with its trailing separator.
@@ -204,9 +205,9 @@ class WatchIndex(Generic[WatchT]):
         self.has_more = bool(self._exact or self._partial or self._ranges)
 
     def _count(self, prefix: str, by: int) -> None:
-        """Add `by` (1 or -1) to the count of partial prefixes of this length in this directory.
+        """Record that the partial prefix `prefix` was added (`by` is 1) or removed (`by` is -1).
 
-        The length and the directory are those of `prefix`. The call has no effect if `prefix` is
+        Partial prefixes are counted by directory and length. The call has no effect if `prefix` is
         empty or ends with the separator.
         """
         directory = directory_of(prefix, self._separator)

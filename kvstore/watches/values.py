@@ -86,10 +86,10 @@ class WatchSpec:
             pending event.
         pending_max: Maximum number of events queued in memory (twice as many with `coalesce`); 1 or
             more. Further events are read from the store's change history when the watch is polled.
-        progress_interval: The interval in seconds between checks for an idle watch. If the watch
-            has no pending events and has delivered none since the previous check, the watch reports
-            a "progress" batch with the revision up to which all changes were reported. The value
-            must be positive; None disables progress batches.
+        progress_interval: The interval in seconds at which an idle watch reports a "progress"
+            batch. A watch is idle if it has no pending events and has delivered none during the
+            interval. The batch contains the revision up to which all changes were reported. The
+            value must be positive; None disables progress batches.
         actor: The accessor ID of the ACL token whose permissions apply to the watch. Events for
             keys that the token may not read are omitted. None is the anonymous token, as in
             `Store.query`. `UNRESTRICTED` may read everything. Omitting the argument also means

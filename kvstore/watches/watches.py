@@ -1,9 +1,9 @@
 """`Watches`, the hub that manages the watches and blocking queries that are local to one replica.
 
 The caller publishes every applied command to the hub and polls the hub for events. The hub finds
-the watches that select each changed key. The hub has no callbacks and copies no changes, because a
-watch is only a position in the store's change history plus a bounded queue of references to
-changes. A blocking query is also called a wait.
+the watches that select each changed key. The hub has no callbacks and copies no changes. A watch is
+only a position in the store's change history plus a bounded queue of references to changes. A
+blocking query is also called a wait.
 
 The guarantees are modelled on etcd's. Events are delivered in order and without duplicates, and no
 event is skipped unless the watch's options or permissions exclude it. If events were compacted
@@ -448,7 +448,7 @@ class Watches:
                     ready[watcher.id] = None
 
     def _catch_up(self, first: int) -> None:
-        """Recheck every watch and blocking query after undispatched changes were discarded.
+        """Recheck all watches and blocking queries after the history dropped undispatched changes.
 
         `first` is the history sequence number of the first change that was not dispatched.
         """
