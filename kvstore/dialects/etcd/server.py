@@ -5,7 +5,7 @@ messages match etcd 3.4; the package docstring lists the differences. The store'
 the `now` argument (in milliseconds) of each call, and leases expire when `Etcd.tick` is called.
 
 All the state that etcd would replicate through Raft is kept in the `Store`, not in the `Etcd`
-object. For example, the store itself numbers revisions consecutively, and after a compaction etcd's
+object. For example, the store itself numbers revisions consecutively. After a compaction, etcd's
 compacted revision is `Store.floor + 1`. Several `Etcd` objects with the same options therefore
 respond identically, whether they share one store or use replicas or restored copies of that store.
 """
@@ -94,8 +94,9 @@ class Etcd:
     """etcd's API on a new or an existing store.
 
     Args:
-        store: A store created with `CONFIG`, or None to create a new store. A store with another
-            configuration switches to consecutive revisions at the first write through an `Etcd`.
+        store: An existing store, or None to create a store with `CONFIG`. If the store uses log
+            indexes as revisions, the first write through an `Etcd` switches the store to
+            consecutive revisions.
         lease_ttl_min: Minimum lease TTL in seconds, 1 or more. A shorter TTL is raised to this
             value.
         progress_interval: Milliseconds after which an idle watch that was created with
@@ -250,7 +251,7 @@ class Etcd:
         return LeaseGrantResponse(self.revision, lease, ttl)
 
     def lease_revoke(self, id: int, *, now: int | None = None) -> LeaseRevokeResponse:  # noqa: A002
-        """Revoke a lease, and delete all keys attached to the lease in a single revision.
+        """Revoke a lease. All of the lease's keys are deleted in a single revision.
 
         Raises:
             EtcdError: The lease is unknown.
@@ -307,7 +308,7 @@ class Etcd:
         return WatchStream(self.store, progress_interval=interval, hub=self._hub)
 
     def watched(self) -> tuple[WatchStream, ...]:
-        """Return the watch streams that have received new events or progress since the last call.
+        """Return the watch streams with new events or progress notifications since the last call.
 
         A server with many streams needs to poll only the returned streams after each change.
         """

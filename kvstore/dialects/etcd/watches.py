@@ -1,8 +1,9 @@
 """etcd's watch streams, which report each change once and in order.
 
-All streams of a server share one `WatchHub`, so a watch uses no CPU time while none of its keys
-changes, regardless of the number of streams. Unreported changes stay in the store's history. Each
-watch also queues up to `PENDING_MAX` unreported changes, so that a compaction does not lose them.
+All streams of a server share one `WatchHub`, which finds the watches that a change affects. A
+change therefore costs no CPU time for the other watches, however many streams there are. Unreported
+changes stay in the store's history. Each watch also queues up to `PENDING_MAX` unreported changes,
+so that a compaction does not lose them.
 
 Source: etcd server/etcdserver/api/v3rpc/watch.go, mvcc/watchable_store.go.
 """
@@ -134,7 +135,11 @@ class WatchHub:
         return tuple(found)
 
     def pending_streams(self) -> tuple[WatchStream, ...]:
-        """Like `distribute`, but include the streams that a `WatchStream.poll` marked as ready."""
+        """Call `distribute`, and return the streams that have something new to report.
+
+        `WatchStream.poll` also calls `distribute`. The result includes the streams that such a call
+        marked as ready.
+        """
         if not self._is_reported:
             self._seen = None
         streams = self.distribute()
@@ -385,7 +390,10 @@ class WatchStream:
         return bool(ready)
 
     def _responses(self, number: int, watch: _Watch) -> Iterator[tuple[int, WatchResponse]]:
-        """Yield a watch's next responses as (last revision that the response covers, response)."""
+        """Yield a watch's next responses as `(revision, response)` pairs.
+
+        `revision` is the last revision that the response covers.
+        """
         events, end = self._next_events(number)
         if len(set(watch.request.filters)) == len(_FILTERS):
             events = []

@@ -5,16 +5,16 @@ responses.
 
 The dialect differs from ZooKeeper 3.8 in these ways:
 
-- "/zookeeper" does not exist by default, and a `Session` enforces only the quotas that are set with
-  the store's `SetQuota` command;
+- "/zookeeper" does not exist by default;
+- a `Session` enforces only the quotas that are set with the store's `SetQuota` command;
 - there are no access control lists, `reconfig` or `whoAmI`;
 - only pings renew a session, whereas in ZooKeeper any request renews the session;
 - session IDs are derived from the log index, and sessions have no password;
 - sessions, containers and TTL nodes expire at the first `Zookeeper.tick` call at which they are
   due, whereas ZooKeeper checks sessions once per `tickTime` and nodes once per minute;
 - versions and sequence numbers keep increasing, whereas in ZooKeeper they overflow after 2**31 - 1;
-- writing a node again in the same transaction increments its `version`, as in ZooKeeper, but only
-  for the first 524,287 such repeated writes in the node's lifetime;
+- as in ZooKeeper, a second or later write to a node within one transaction increments the node's
+  `version`. However, only the first 524,287 such writes in the node's lifetime are counted;
 - timestamps stop advancing after the year 2527;
 - a command that is applied directly to the store triggers watches only if its result is passed to
   `Zookeeper.publish`, and only for the command's net change to each node;

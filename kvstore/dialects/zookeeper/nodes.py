@@ -17,8 +17,8 @@ after the store has deleted a session's keys. For the node /a/b:
 - "/a/b//" exists once the node has had a child. The key's flags hold the number of children ever
   created under the node. ZooKeeper keeps the same counter internally, and uses the counter to
   number sequential nodes and to compute cversion.
-- "expiring/a/b" exists only if the node is a container or a TTL node, so that the check for expired
-  nodes can find the node.
+- "expiring/a/b" exists only if the node is a container or a TTL node. The check for expired nodes
+  uses this key to find the node.
 
 A valid path starts with "/" and never contains "//", so none of these keys collides with another
 node's data key.
