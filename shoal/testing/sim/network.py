@@ -20,14 +20,14 @@ RETRANSMISSION = 0.2
 
 
 class Network(Cluster):
-    """The links between hosts, and the state machines of their members.
+    """Simulates the links between hosts, and runs the state machine of each cluster member.
 
     Args:
         seed: The seed for delays and losses.
         on_output: Called with a member's name and each output of its state machine, except the
             outputs that send gossip traffic or Raft messages.
-        on_message: Called when a Raft message arrives, with the receiving server's name and a tuple
-            of the sender's server ID, the sender's cluster ID and the message.
+        on_message: Called when a Raft message arrives. The arguments are the receiving server's
+            name and the tuple `(server ID, cluster ID, message)`. Both IDs are the sender's.
     """
 
     def __init__(
@@ -70,7 +70,7 @@ class Network(Cluster):
         self._entered[name] = None
 
     def degrade(self) -> None:
-        """Start to lose, delay, reorder and duplicate packets."""
+        """Enable packet loss, extra delay, reordering and duplication on all links."""
         self.conditions(loss=0.2, reordering=0.3, duplication=0.1, latency=(0.005, 0.05))
 
     def recover(self) -> None:

@@ -1,8 +1,9 @@
 """Subclasses that run Shoal's real member and node code on the simulated network and disks.
 
 These classes replace the sockets, files and threads. They also change some settings, such as the
-heartbeat interval and the timeout of calls, and they implement the "watch" fault. The protocol
-logic is the code of `shoal.member` and `shoal.node`.
+heartbeat interval and the timeout of calls. In addition, they implement the "watch" fault, which
+stalls a process's watch requests and then makes them fail. The protocol logic is the code of
+`shoal.member` and `shoal.node`.
 """
 
 from __future__ import annotations
@@ -183,7 +184,7 @@ class SimulatedLogWriter(LogWriter):
         return Writer(current(), cast("Directory", self._disk))
 
     def _write_now(self, persists: list[Persist]) -> int | None:
-        """Write without the timing and the error handling that only a real disk needs."""
+        """Write and sync `persists`, without measuring the duration or catching disk errors."""
         self._synced(0.0)
         return self._disk.write(persists)
 
@@ -248,7 +249,7 @@ class SimulatedObjects(ObjectService):
 
 
 def _create(host: Host, directory: Path) -> None:
-    """Create a node's real directory, in which the program may store its own files.
+    """Create a node's data directory on the real file system, for the program's own files.
 
     The directory is created only if it lies inside the system's temporary directory.
     """
@@ -330,7 +331,8 @@ class SimulatedRequests(StoreClient):
     async def read(self, *arguments: Any, **options: Any) -> bytes:
         """Send a read request, and return the response.
 
-        During a "watch" fault, a watch request instead receives the error for compacted history.
+        During a "watch" fault, a watch request is not sent. The call waits until the fault ends,
+        and then returns the response that means "the history has been compacted".
         """
         if options.get("kind") is RequestKind.WATCH and await _loses_watch():
             return NO_HISTORY.result

@@ -24,12 +24,12 @@ class Process:
         host: The name of the host.
         life: How many processes the host has started, including this one.
         clock: Seconds by which `time.time()` on this host is ahead of the simulation's time.
-        is_dead: Whether the process was killed, has failed or has ended through `leave`. A dead
-            process runs no code.
+        is_dead: Whether the process was killed, has failed, or has exited abruptly, as with
+            `os._exit`. A dead process runs no code.
         has_ended: Whether the program has exited successfully. The process then runs no code.
         is_paused: Whether the process is suspended.
-        blocked_until: The virtual time at which the last "block" fault, which blocks the program's
-            event loop, ends.
+        blocked_until: The end time of the last "block" fault. Such a fault blocks the program's
+            event loop.
         is_test: Whether the process runs the test itself or a simulated external store, rather than
             the program. The fault plan does not target such a process.
         is_terminating: Whether the process has received SIGTERM.
@@ -46,10 +46,13 @@ class Process:
         handler: The exception handler that the program has set on its event loop.
         signal_handlers: The handlers set with `signal.signal`.
         loop_signal_handlers: The handlers set with `loop.add_signal_handler`.
-        signal_waiters: One future for each thread in `signal.pause`.
-        stops: One future for each thread in `loop.run_forever`.
+        signal_waiters: One future for each thread that waits in `signal.pause` or `signal.sigwait`.
+        stops: One future for each thread that waits in `loop.run_forever`. `loop.stop` completes
+            these futures.
         modules: The process's copies of the program's modules.
-        names: This process's own values for global variables of the test's module, by name.
+        names: Replacement values for global variables of the test's module, by name. While this
+            process runs, those variables refer to the process's own copies of the program's
+            objects.
         watches_lost_until: The end time of a "watch" fault. The process's watch requests stall
             until that time, and then fail as if the history had been compacted.
         leave: A function that takes an exit code and ends the process immediately.

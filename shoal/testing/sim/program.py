@@ -34,7 +34,8 @@ class Program:
     Attributes:
         main: The program's entry point.
         modules: Provides each process's copies of the program's modules.
-        arguments: Returns the arguments for a host; None to derive them from `main`'s parameters.
+        arguments: A function that returns the program's arguments for a host. If this attribute is
+            None, the arguments are derived from the names of `main`'s parameters.
         environment: Returns the additional environment variables for a host.
     """
 
@@ -67,7 +68,7 @@ class Program:
         return call(main, [self.modules.copied(value) for value in given])
 
     def usage_error(self, given: Sequence[str]) -> ValueError:
-        """Return the `ValueError` that reports that the program rejected the arguments `given`."""
+        """Return the `ValueError` to raise when the program rejects the arguments `given`."""
         advice = (
             ': pass `arguments=lambda host: [host.name, "--bind", '
             'host.address, "--join", *host.others]`, or whichever command line it takes'

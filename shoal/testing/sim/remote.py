@@ -1,9 +1,12 @@
 """The simulated Shoal and etcd clusters to which `shoal.connect` connects in a simulation.
 
 Each cluster has three servers, which run on separate hosts from the program. A cluster starts when
-a program first connects to it. About half of the faults that crash, pause or partition a host at a
-planned time also affect one of these servers. A power cut of all hosts always kills all three
-servers. A fault that is triggered by a program's action is not extended to these servers.
+a program first connects to it.
+
+When a fault crashes, pauses or partitions one of the program's hosts, it also affects one of these
+servers in about half of the cases. The exception is a fault that waits for a trigger in the
+program, such as a call to Shoal: such a fault does not affect these servers. A power cut of all
+hosts always kills all three servers.
 """
 
 from __future__ import annotations
@@ -58,7 +61,7 @@ class ExternalStore(ABC):
 
         About half of the faults whose kind is in `_EFFECTS` affect one server. The fault's time
         determines whether a server is affected, and which server, so that replays are
-        deterministic. A fault of the kind "all" always kills all of the servers.
+        deterministic. A power cut of all hosts (the kind "all") always kills all of the servers.
         """
         del host
         number, is_spared = divmod(round(at * 1000), 2)
@@ -79,7 +82,10 @@ class ExternalStore(ABC):
     def _strike(self, effect: str, name: str, seconds: float) -> None: ...
 
     def keys(self) -> list[str] | None:
-        """Return the store's keys; None if `World.keys` must read them from a Shoal server."""
+        """Return the store's keys, or None if this object does not have them.
+
+        If the result is None, `World.keys` reads the keys from a Shoal server.
+        """
         return None
 
 
@@ -133,9 +139,10 @@ class ShoalCluster(ExternalStore):
 class SimulatedServers(ShoalServers):
     """The client for `shoal://` URLs, on the simulated network.
 
-    The name or address of a program's host reaches the member on that host. `localhost` reaches the
-    caller's own host if that host runs a member or holds a server's data directory. Any other
-    address reaches a separate simulated cluster of three servers (`ShoalCluster`).
+    If the URL contains the name or address of one of the program's hosts, the client connects to
+    the member on that host. `localhost` means the caller's own host, provided that this host runs a
+    member or holds a server's data directory. In all other cases, the client connects to a separate
+    simulated cluster of three servers (`ShoalCluster`).
     """
 
     def __init__(self, name: str, url: Any, timeout: float, key: bytes | None, tls: Any) -> None:

@@ -90,7 +90,7 @@ class Sockets:
     def resolve(self, name: str, asker: Any) -> str:
         """Return the simulated IP address of the host `name`.
 
-        Raise `CannotSimulate` if `name` refers to a real host.
+        Raise `CannotSimulate` if `name` is neither a simulated host nor a local address.
         """
         name = name.lower().removesuffix(".")
         if name in ("", ANY, "::"):

@@ -59,7 +59,7 @@ class Supervisor:
 
     Args:
         world: The simulation that contains the hosts.
-        fail: Called with an error of the program that must fail the test.
+        fail: A function that fails the test with the given exception.
 
     Attributes:
         program: The program that each newly started process runs.
@@ -208,10 +208,10 @@ class Supervisor:
     def check_crash_loops(self, since: float) -> None:
         """Raise `AssertionError` if a host is in a crash loop.
 
-        A host is in a crash loop if its program started at least `CRASH_LOOP` times after the time
-        `since`, those runs ended with the same type of error, and the last crash was recent.
-        Connection errors, timeouts and `ShoalError` are tolerated once the program on another host
-        has finished, because the crashing program may depend on that host.
+        Only runs that started at or after the time `since` count. A host is in a crash loop if at
+        least `CRASH_LOOP` such runs crashed, all with the same type of error, and the last crash
+        was recent. Connection errors, timeouts and `ShoalError` are tolerated once the program on
+        another host has finished, because the crashing program may depend on that host.
         """
         world = self._world
         has_finished = any(host.process.has_ended for host in world.programs())

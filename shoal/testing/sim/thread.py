@@ -1,4 +1,4 @@
-"""Simulated threads: each is a real thread that runs only while the event loop waits for it.
+"""Simulated threads: real threads that take turns with each other and with the event loop.
 
 One thread runs at a time. The running thread yields where the program blocks, and the loop decides
 which thread or task continues. A run with the same seed therefore repeats exactly, and a program
@@ -217,8 +217,9 @@ class SimulatedThread(Generic[_T]):
     def _check(self) -> None:
         """Raise `Killed` if the process has ended.
 
-        If the program keeps catching `Killed`, a `sys.settrace` function also raises the exception,
-        at varying lines of the program.
+        If the program keeps catching `Killed`, also install a trace function (`sys.settrace`) that
+        raises `Killed` a few lines later. The number of lines varies, so that the exception is
+        eventually raised outside the program's `try` block.
         """
         if self._is_over:
             if self._deaths > CATCHES_MAX:
