@@ -72,8 +72,8 @@ def _format(event: Event) -> str:
 def mark(trace: Trace, error: BaseException) -> None:
     """Add the output lines that are likely to explain a failed assertion to `trace.marked`.
 
-    The function looks for a word in the assertion's message that occurs in at least one and at most
-    `RARE` output lines, and marks the lines that contain that word.
+    The function picks one word of the assertion's message, and marks the output lines that contain
+    the word. A word qualifies if it occurs in 1 to `RARE` output lines.
 
     Do nothing if `trace.marked` already contains events, for example from a failed check.
     """

@@ -21,9 +21,10 @@ def sometimes(condition: object, name: str) -> None:
     """Require that a condition is true at least once, in at least one seed of the test.
 
     Use `sometimes` to prove that the test reaches the intended situation. Both the test and the
-    program may call it, and it does nothing outside a simulation. All calls with the same name form
-    one condition. A `sometimes` call that no seed ever reaches does not fail the test. To make an
-    unreached call fail the test, also call `sometimes(False, name)` in the test itself.
+    program may call `sometimes`. Outside a simulation, the call does nothing. All calls with the
+    same name form one condition. A `sometimes` call that no seed ever reaches does not fail the
+    test. To make an unreached call fail the test, also call `sometimes(False, name)` in the test
+    itself.
 
         shoal.testing.sometimes(cluster.found("retries"), "a write is retried")
 

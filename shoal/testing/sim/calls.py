@@ -125,7 +125,8 @@ def _describe_result(outcome: object) -> str:
 def _role(file: str, qualified: str) -> str:
     """Classify a function as "program", "api" (a public method of Shoal) or "" (neither).
 
-    The arguments are the function's file and qualified name, because hashing a code object is slow.
+    Results are cached by the function's file and qualified name, which are faster to hash than the
+    function's code object.
     """
     owner, _, name = qualified.rpartition(".")
     if not file.startswith(_SHOAL):
@@ -160,7 +161,7 @@ def source_line() -> str:
 
 
 def record_origin(work: Coroutine[Any, Any, Any], context: Context) -> None:
-    """Store in a new task's context which call and source line of the program created the task.
+    """Record the program's call and source line that created a task, in the task's context.
 
     This is done only for a task that runs one of Shoal's coroutines, because the stack of such a
     task does not contain the program's frames.
@@ -177,7 +178,7 @@ def record_origin(work: Coroutine[Any, Any, Any], context: Context) -> None:
 
 
 def current_call(work: Coroutine[Any, Any, Any]) -> Call:
-    """Describe the call on the stack that is about to run `work` on Shoal's I/O thread."""
+    """Describe the program's current call into Shoal, which is about to run `work`."""
     frame, source = _walk()
     if not source:
         origin, source = _ORIGIN.get()

@@ -49,7 +49,7 @@ class Disk:
     """The files of one host.
 
     Args:
-        root: The host's directory, which is created.
+        root: The host's directory. The constructor creates this directory.
         project: The test's working directory. The host gets a private copy of a file in that
             directory when the program first uses the same relative path.
 
@@ -188,7 +188,7 @@ class Disk:
         listing[name], file.entry = file, (listing, name)
 
     def _listing(self, folder: Path) -> dict[str, _File]:
-        """Return the files in `folder` that would survive a power cut, keyed by name."""
+        """Return the tracked files that have a durable entry in `folder`, keyed by name."""
         inode = folder.stat().st_ino
         if inode not in self._listings:
             self._listings[inode] = {}
@@ -208,8 +208,8 @@ class Disk:
     def cut_power(self, rng: Random) -> list[str]:
         """Discard unsynced changes, and return a description of each loss.
 
-        With a probability of 0.5, only some changes are discarded: unsynced file creations, renames
-        and deletions survive, and so does a prefix of each file's unsynced data.
+        With a probability of 0.5, the loss is only partial. In that case, unsynced file creations,
+        renames and deletions survive, and so does a prefix of each file's unsynced data.
         """
         if not self._files:
             return []

@@ -57,9 +57,10 @@ class Fault:
         return f"{text} (after skipping {self.skip} such calls)" if self.skip else text
 
     def happen(self, world: World, start: Start) -> None:
-        """Inject the fault and schedule its end; if its kind has a trigger point, arm the fault.
+        """Inject the fault and schedule its end, or arm the fault for later injection.
 
-        An armed fault is injected when a program reaches the trigger point.
+        If the fault's kind has a trigger point, such as "before a call", the fault is only armed
+        now. An armed fault is injected when a program reaches the trigger point.
         """
         world.record(FAULT, Kind.NOTE, str(self))
         kind, host = KINDS[self.kind], world.hosts[self.host]
@@ -321,8 +322,8 @@ def _reset(world: World, host: Host, _: float, __: Start) -> bool:
 def _answer(world: World, _: Host, seconds: float, __: Start) -> bool:
     """Arrange for the response to the next write to be lost.
 
-    A Shoal server is partitioned before it responds. An etcd member returns a timeout error
-    instead of the response.
+    If a Shoal server handles the write, the server is partitioned before it responds. If an etcd
+    member handles the write, the member returns a timeout error instead of the response.
     """
 
     def lose(server: str) -> bool:

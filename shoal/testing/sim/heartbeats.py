@@ -13,7 +13,7 @@ from shoal.node.state.replicated_store import ReplicatedStore
 
 
 class HeartbeatFilter:
-    """Selects the messages that one server sends to another server.
+    """Removes redundant heartbeats from the Raft messages that one server sends to another.
 
     Args:
         store: The sender's replicated store.
@@ -33,8 +33,8 @@ class HeartbeatFilter:
     def select(self, message: Message, now: float, *, is_periodic: bool) -> tuple[Message, ...]:
         """Return the messages to send in place of `message`.
 
-        `is_periodic` marks a message that a timer caused and that no request waits for. The caller
-        passes False during packet loss, when a follower needs every periodic heartbeat.
+        `is_periodic` is True if a timer caused the message and no request is waiting for it. The
+        caller passes False during packet loss, when a follower needs every periodic heartbeat.
         """
         if type(message) is AppendEntries:
             self._appended_at, self._commit, self._notice = now, message.commit, None
@@ -57,9 +57,10 @@ class HeartbeatFilter:
         return (message,)
 
     def _is_commit_invisible(self) -> bool:
-        """Return whether no read, watch or replicated object waits for the newly committed entries.
+        """Return whether the announcement of the new commit index can be omitted.
 
-        That is the case if the entries only renew sessions, for example.
+        The announcement can be omitted if no read, watch or replicated object needs the newly
+        committed entries. That is the case if the entries only renew sessions, for example.
         """
         raft, replica = self.store.raft, self.store.replica
         needed = max(self._read_index, replica.store.revision, raft.configuration_index)
@@ -67,10 +68,11 @@ class HeartbeatFilter:
         return needed <= self._commit and replica.index == raft.commit_index and not has_objects
 
     def _is_round_redundant(self, heartbeat: Heartbeat, now: float) -> bool:
-        """Return whether acknowledged entries have just reset the follower's election timer.
+        """Return whether a recent, acknowledged `AppendEntries` makes the heartbeat unnecessary.
 
-        At least one heartbeat is sent per election timeout, because heartbeats also trigger the
-        retransmission of lost read requests.
+        An `AppendEntries` message also resets the follower's election timer. However, a heartbeat
+        is not omitted once an election timeout has passed since the last heartbeat that needed a
+        response. Heartbeats also trigger the retransmission of lost read requests.
         """
         raft = self.store.raft
         return (

@@ -247,7 +247,7 @@ class Host:
 
     @property
     def is_here(self) -> bool:
-        """Whether the running code is on Shoal's I/O thread, or outside any simulated process."""
+        """True if the caller is on Shoal's I/O thread or is outside any simulated process."""
         here = HERE.get()
         return here is None or here is here.process.engine
 
@@ -291,7 +291,7 @@ class Host:
         return point in self.world.ambushes and not (process.is_test or process.is_dead)
 
     def strike(self, point: str, where: str) -> None:
-        """Inject the fault that is armed at the trigger `point` on this host.
+        """Apply to this host the fault that is armed at the trigger `point`.
 
         `where` describes the program's current action for the failure report.
         """

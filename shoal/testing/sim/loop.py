@@ -1,6 +1,6 @@
 """An event loop in virtual time that several simulated processes share.
 
-Every callback belongs to the process whose code scheduled it, so one process can be paused, blocked
+A callback that a process schedules belongs to that process, so one process can be paused, blocked
 or killed while the others continue. Transports, servers and TLS are asyncio's own; they run on
 simulated sockets.
 """
@@ -55,7 +55,7 @@ def _is_step(handle: asyncio.Handle) -> bool:
 
 
 def _needs_process(handle: asyncio.Handle) -> bool:
-    """Return whether a callback of Shoal's I/O thread may use its process's modules or files."""
+    """Return whether a callback on Shoal's I/O thread might need the process's modules or files."""
     task = getattr(handle._callback, "__self__", None)  # type: ignore[attr-defined]  # noqa: SLF001
     return (
         isinstance(task, asyncio.Task)
@@ -354,8 +354,8 @@ class Loop(BaseSelectorEventLoop):
         """Fail the test if a callback or a protocol raises an unexpected error.
 
         If the program has set its own exception handler, that handler receives the error instead.
-        Otherwise the program's error is ignored if a fault can cause it, as with an `OSError`.
-        Exceptions in tasks are left to the `Supervisor`.
+        Without such a handler, errors that a fault can cause, such as `OSError`, are ignored in the
+        program's callbacks. Exceptions in tasks are left to the `Supervisor`.
         """
         error, handle = context.get("exception"), context.get("handle")
         if not isinstance(error, BaseException) or "future" in context:
