@@ -5,10 +5,10 @@
 | folder | responsibility |
 |---|---|
 | endpoints | HTTP handlers: one module per group of paths, and one function per endpoint |
-| state | pure functions that write and query the replicated state |
+| state | deterministic functions that read and write the replicated state |
 | rules | pure functions that parse and validate filters, durations and request bodies |
 | page | the web page at `/ui/` |
-| templates | rendering of template files from services and keys |
+| templates | rendering of template files with service and key-value data |
 | logins | auth methods, and the exchange of their bearer tokens for Consul tokens |
 | web | HTTP requests, responses, routing and the server |
 | checks | the health checks that an agent runs |

@@ -62,9 +62,8 @@ class AccessCache:
         If `afresh` is true, query a server even if the permissions are cached.
 
         Raises:
-            ConsulError: The token is unknown, or the lookup fails and there is no fallback. The
-                `down_policy` "allow" always provides a fallback, and "deny" never does. Any other
-                `down_policy` provides a fallback only if the token is cached.
+            ConsulError: The token is unknown, or the lookup fails. Depending on `down_policy`, a
+                failed lookup may return permissions instead of raising; see the class docstring.
         """
         here = await self._local(secret)
         if here is not None:

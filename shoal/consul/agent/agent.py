@@ -1,12 +1,12 @@
-"""The `Agent` class, which connects a Consul agent's components and backs its HTTP and DNS APIs.
+"""The `Agent` class, which holds the components that a Consul agent's HTTP and DNS handlers use.
 
 The whole agent runs on one event loop. By contrast, `shoal.Node` runs its protocols in a background
 thread, because application code may block the event loop. An agent runs no application code, and
 its request handlers read the replicated state directly.
 
-A background thread would cost two thread switches per request. The thread would not help with a
-long request either: the request would have to pause the thread, or would read data that the thread
-is changing. Long operations instead yield to the event loop regularly: see `web.response.in_turns`.
+A background thread would cost two thread switches per request. The thread could not keep running
+during a long request either, because the request's handler reads the state that the thread
+modifies. Long operations instead yield to the event loop regularly: see `web.response.in_turns`.
 """
 
 from __future__ import annotations
@@ -101,8 +101,8 @@ class Agent:
     Attributes:
         settings: The configuration.
         id: The node ID.
-        node: The agent's member of the LAN gossip pool. If the agent is a server, the node also
-            holds a replica of the replicated state.
+        node: The node that represents the agent in the LAN gossip pool. If the agent is a server,
+            the node also holds a replica of the replicated state.
         link: The client through which the agent reads and writes the replicated state.
         datacenters: The known datacenters.
         sync: The anti-entropy component, which registers the local services and checks in the
@@ -122,10 +122,11 @@ class Agent:
             "agent_master", "replication", and "master" for the initial management token.
         replication: The component that copies the primary datacenter's ACL records. None unless the
             agent is a server in a secondary datacenter and ACLs are enabled.
-        ready: An event that a server sets once a leader has written its ACL settings to the
-            replicated state. A client agent sets the event at startup.
-        settled: An event that is set once this node is in the catalog. On the leader, the event is
-            set only after the catalog also marks the node as healthy.
+        ready: An event that a server sets once the replicated state contains a leader's ACL
+            settings. A client agent sets the event at startup.
+        settled: An event that is set once the first anti-entropy sync with the catalog has
+            finished. On the leader, the event is set only after the catalog marks this node as
+            healthy.
         over: An event that is set when the agent must stop.
     """
 
@@ -384,7 +385,7 @@ class Agent:
         *args: P.args,
         **options: P.kwargs,
     ) -> Reply:
-        """Run a read as `read` does, and return its result as a cached `JsonBody`.
+        """Run a read as `read` does, and return a `Reply` whose value is a cached `JsonBody`.
 
         `render`, if given, converts the result of `function` to the value that is encoded as the
         JSON response. The request's path, query parameters and token are the cache key, so `render`
@@ -573,7 +574,7 @@ class Agent:
         self.over.set()
 
     async def node_metas(self) -> dict[str, dict[str, str] | None]:
-        """Return the metadata of each catalog node that the agent's token may read, by name."""
+        """Map the name of each catalog node that the agent's token may read to its metadata."""
         reply = await self.link.read(self.own_token(), Reading(), catalog.nodes, {}, "")
         return {node["Node"]: node["Meta"] for node in reply.value}
 

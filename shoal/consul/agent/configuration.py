@@ -278,7 +278,11 @@ def _with_limits(settings: Settings) -> Settings:
 
 
 def _with_required_ports(settings: Settings) -> Settings:
-    """Record in `Settings.without_effect` each required port that is set to -1 (disabled)."""
+    """Record in `Settings.without_effect` each attempt to disable a required port.
+
+    The LAN gossip port and a server's `ports.server` are required. If such a port is set to -1,
+    the agent listens on a free port instead of disabling the listener.
+    """
     ports = {"serf_lan": settings.serf_lan_port, "server": settings.server and settings.server_port}
     kept = (f"ports.{name} = -1 (a free port is used)" for name in ports if ports[name] == -1)
     return evolve(settings, without_effect=(*settings.without_effect, *kept))

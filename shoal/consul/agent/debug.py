@@ -1,6 +1,6 @@
 """Builds `DebugConfig` in `/v1/agent/self`: the agent's settings under Consul's field names.
 
-Source: Consul's `agent/config/runtime.go`, as version 1.7.3 returns it.
+Source: Consul's `agent/config/runtime.go`. The field names follow Consul 1.7.3.
 """
 
 from __future__ import annotations
