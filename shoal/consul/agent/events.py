@@ -41,7 +41,8 @@ class Events:
 
     Args:
         node: The agent's node.
-        local: The agent's services, against which the filters of each event are matched.
+        local: The agent's local state. An event's service and tag filters are matched against the
+            services in that state.
         on_job: A function to call with each user event that announces a `consul exec` job. If None,
             those events are ignored.
     """

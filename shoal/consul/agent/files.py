@@ -63,8 +63,8 @@ def read_file(path: Path, format_: str = "") -> dict[str, Any]:
 
     Args:
         path: The file.
-        format_: "hcl" or "json"; "" selects HCL for the extension `.hcl` and JSON
-            otherwise.
+        format_: "hcl" or "json". If empty, a file with the extension `.hcl` is parsed as HCL, and
+            any other file as JSON.
 
     Raises:
         ConfigurationError: The file cannot be read, or is malformed.

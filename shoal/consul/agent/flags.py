@@ -7,7 +7,7 @@ from collections.abc import Set as AbstractSet
 
 
 class FlagError(Exception):
-    """A command line is invalid; the message matches that of Go's `flag` package."""
+    """A command line is invalid. The error messages are copied from Go's `flag` package."""
 
 
 def parse_flags(

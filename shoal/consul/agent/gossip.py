@@ -77,7 +77,9 @@ class CatalogKeeper:
             self._written[peer.name] = state
 
     def _owner_of_id(self, peer: Peer) -> str:
-        """Return the name of a different live member that owns the node ID of `peer`, or "".
+        """Return the name of another live member that is registered with the node ID of `peer`.
+
+        Return "" if there is no such member.
 
         Registering a known ID under a new name renames the node and removes the node's services.
         The rename is intended for a member that rejoins under another name, not for a member that

@@ -37,7 +37,7 @@ class KeyringMember(MemberCore):
         name: The member's name, which must be unique in the pool.
         keyring: The file in which changed keys are saved. If the file exists, its keys are used
             instead of the `key` in `options`.
-        allowed: The networks whose members may participate in gossip; () allows any address.
+        allowed: The CIDR networks from which gossip is accepted. If empty, any address is allowed.
         options: Further arguments of `Member`.
     """
 
@@ -91,7 +91,7 @@ class KeyringMember(MemberCore):
             del self._key_operations[number]
 
     def _refuse_key(self, text: str) -> KeysAnswered:
-        """Build a result, without sending a query, in which each live member reports `text`.
+        """Return a result as if each live member had responded with `text`; no query is sent.
 
         `text` is the error message for an invalid gossip key. If `text` is empty, the result
         reports success.

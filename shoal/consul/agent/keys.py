@@ -108,15 +108,19 @@ def path(value: Any) -> Path:
 
 
 def own_token(name: str) -> Callable[[Any], dict[str, str]]:
-    """Return a parser for a setting whose value is the secret of the agent's ACL token `name`.
+    """Return a parser for a setting that contains the secret of one of the agent's ACL tokens.
 
-    Such settings, for example `acl_token`, predate Consul 1.4.
+    `name` is the token's name, such as "default". Such settings, for example `acl_token`, predate
+    Consul 1.4.
     """
     return lambda value: {name: read_text(value)}
 
 
 def tagged(name: str) -> Callable[[Any], dict[str, str]]:
-    """Return a parser for a setting whose value is the node's tagged address `name`."""
+    """Return a parser for a setting that contains one of the node's tagged addresses.
+
+    `name` is the address's tag, such as "wan".
+    """
 
     def address(value: Any) -> dict[str, str]:
         return {name: read_text(value)}

@@ -127,10 +127,10 @@ class Leadership:
         self._was_blocked = is_blocked
 
     def _all_cover_records(self) -> bool:
-        """Return whether every server supports checking ACL permissions per record.
+        """Return whether every server can check ACL permissions for each record that is written.
 
-        A server without the `COVERS_RECORDS` tag does not support the check. Every server must
-        apply a log entry identically, so no server enables the check until the last server is
+        A server without the gossip tag `COVERS_RECORDS` does not support the check. Every server
+        must apply a log entry identically, so no server enables the check until the last server is
         upgraded.
         """
         consensus = self._node.consensus_now()

@@ -89,7 +89,11 @@ class Runners(Protocol):
 
 
 class PersistedState(Protocol):
-    """Saves services and checks registered over HTTP, and TTL check results, across restarts."""
+    """The interface through which `LocalState` saves data that must survive a restart.
+
+    The saved data consists of the services and checks that were registered over HTTP, and the
+    results of TTL checks.
+    """
 
     def save(self, service: LocalService | None, checks: Sequence[LocalCheck]) -> None:
         """Save a service and its checks to disk, or only the checks if `service` is None.
@@ -151,7 +155,10 @@ class LocalState:
         replaces_checks: bool = False,
         is_from_file: bool = False,
     ) -> set[str]:
-        """Register a service and its checks; `replaces_checks` removes the service's other checks.
+        """Register a service and its checks.
+
+        If `replaces_checks` is true, also remove the service's existing checks that are not in
+        `checks`.
 
         Returns:
             The ids of `checks`.

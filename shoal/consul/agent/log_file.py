@@ -1,4 +1,4 @@
-"""The agent's log file, named and rotated as Consul does.
+"""Writes and rotates the agent's log file, with the same file names as Consul.
 
 `log_file = "/var/log/agent.log"` writes `/var/log/agent-TIME.log`, where TIME is the file's
 creation time in nanoseconds since the Unix epoch. If the setting names a directory, the file is
@@ -38,7 +38,7 @@ class LogFile(BaseRotatingHandler):
         self._prune()
 
     def shouldRollover(self, _: logging.LogRecord) -> bool:  # noqa: N802 - `logging` calls this
-        """Return whether the log file is too large or too old, or the last rotation failed."""
+        """Return True if the log file is too large or too old, or if the last rotation failed."""
         size, duration = self._settings.log_rotate_bytes, self._settings.log_rotate_duration
         if self.stream is None:  # the last rotation failed
             return True
