@@ -47,8 +47,8 @@ class ConsulNode(KeyringMember, NodeCore):
     """An agent's member of the LAN gossip pool; on a server, also a Raft replica of the state.
 
     Attributes:
-        relay: The function that handles requests that other agents ask this server to forward,
-            such as requests for other datacenters. None on a client agent.
+        relay: The function with which a server forwards requests on behalf of other agents, such as
+            requests for other datacenters. None on a client agent.
         broken: An event that is set when the node stops unexpectedly, after a disk failure or a
             name conflict.
     """

@@ -153,7 +153,7 @@ def consensus(settings: Settings) -> raft.Config:
 
 
 def acl_gate(settings: Settings) -> AclGate:
-    """Return an `AclGate`, which compares the configured ACL settings with the stored settings."""
+    """Return an `AclGate`, which compares this agent's ACL settings with the replicated ones."""
     denies = settings.acl_default_policy == "deny"
     return AclGate(settings.acl_enabled, denies, settings.acl_key_list_policy)
 

@@ -1,12 +1,14 @@
 """The read barrier, which delays a read until the server's replica is up to date.
 
+A read costs the following messages:
+
 | consistency mode | on the leader | on a follower |
 |---|---|---|
 | default | no message, while the leader's lease is valid | one request to the leader |
 | `consistent` | one heartbeat round | one request to the leader, and one heartbeat round |
 
-The table shows the messages that a read costs. A read in the default mode is handled like a
-`consistent` read if the leader has no valid lease, or if the follower's replica lags behind.
+A read in the default mode is handled like a `consistent` read if the leader has no valid lease, or
+if the follower's replica lags behind.
 
 Source: Consul's documentation of its consistency modes; Raft dissertation 6.4 and 6.4.1.
 """

@@ -97,8 +97,8 @@ class RemoteExec:
     async def _write(self, place: str, session: str, name: str, value: bytes) -> None:
         """Write `value` to the KV key `{place}{node}/{name}`, locked by the job's `session`.
 
-        The lock makes the write fail if the session has ended. `consul exec` deletes the job's keys
-        before it exits.
+        The lock makes the write fail if the session has ended. The agent never deletes the key,
+        because `consul exec` deletes the job's keys before it exits.
         """
         key = f"{place}{self._node}/{name}"
         done = await self._link.write(self._token(), keys.put, key, value, 0, None, session, None)

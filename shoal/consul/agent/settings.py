@@ -33,7 +33,7 @@ class Settings:
         serf_lan_addr: The LAN gossip address, which must be "" or equal to `bind_addr`.
         serf_wan_addr: The WAN gossip address; "" for `bind_addr`.
         serf_lan_allowed: The networks whose members may join LAN gossip; () for all.
-        serf_wan_allowed: The networks whose servers may join WAN gossip.
+        serf_wan_allowed: The networks whose servers may join WAN gossip; () for all.
         client_addr: The HTTP and DNS address, or several separated by spaces.
         http_addr: The HTTP address; "" for `client_addr`.
         https_addr: The HTTPS address; "" for `client_addr`.
@@ -54,7 +54,8 @@ class Settings:
         retry_join_wan: More addresses, which are treated like the addresses in `join_wan`.
         encrypt: The gossip encryption key, in base64.
         disable_keyring_file: Whether to keep keyring changes in memory only.
-        node_id: The node's ID; "" to use the ID that is saved in `data_dir`, or else generate one.
+        node_id: The node's ID. If "", the agent uses the ID that is saved in `data_dir`, and
+            generates an ID if none is saved.
         node_meta: The node's metadata in the catalog.
         tagged_addresses: The node's other addresses in the catalog: "lan", "wan", ...
         pid_file: A file for the agent's process ID.
@@ -63,8 +64,10 @@ class Settings:
         log_rotate_bytes: The size at which a new log file is started; 0 for no limit.
         log_rotate_duration: Seconds after which a new log file is started; 0 for no limit.
         log_rotate_max_files: How many old log files to keep; 0 for all, -1 for none.
-        leave_on_terminate: Whether to leave the cluster on SIGTERM; by default, clients do.
-        skip_leave_on_interrupt: Whether to skip leaving on SIGINT; by default, servers skip it.
+        leave_on_terminate: Whether to leave the cluster on SIGTERM. By default, client agents leave
+            and servers do not.
+        skip_leave_on_interrupt: Whether to exit on SIGINT without leaving the cluster. By default,
+            client agents leave and servers do not.
         raft_multiplier: The factor that scales Raft's timeouts; see `options.consensus`.
         rpc_hold_timeout: Seconds that a request waits for a leader.
         leave_drain_time: Has no effect; the agent only reports the value.
@@ -91,11 +94,12 @@ class Settings:
         acl_default_policy: The policy if no rule matches: "allow" or "deny".
         acl_key_list_policy: Whether listing keys needs the `list` permission.
         acl_token_persistence: Whether agent tokens that are set over HTTP survive a restart.
-        acl_tokens: Agent tokens: "master", "agent", "default", "replication", "agent_master".
+        acl_tokens: The secrets of the agent's ACL tokens, by name. The names are "master", "agent",
+            "default", "replication" and "agent_master".
         http_block_endpoints: The path prefixes for which HTTP requests are rejected.
         http_max_header_bytes: The maximum size in bytes of the request line or of one header.
-        allow_write_http_from: The networks whose clients may use HTTP methods other than GET and
-            HEAD; () for all.
+        allow_write_http_from: The networks whose clients may use HTTP methods other than GET, HEAD
+            and OPTIONS; () for all.
         http_response_headers: Additional headers for all responses.
         acl_down_policy: The policy that applies while ACL tokens cannot be looked up: "allow",
             "deny", "extend-cache" or "async-cache". With the last two, a client agent keeps using
