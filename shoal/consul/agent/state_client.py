@@ -75,8 +75,8 @@ class StateClient:
         node: Provides access to the datacenter's servers, and to the local replica if there is one.
         telemetry: Records the number and duration of requests.
         hold_timeout: The maximum time in seconds that a request waits for this server's ACL
-            settings to take effect. The settings are in effect once the settings in the replicated
-            state are at least as strict.
+            settings to take effect. They take effect once the cluster's replicated ACL settings are
+            at least as strict as this server's own configuration.
         lease: Uses the leader's lease to serve reads in the default consistency mode. If `lease` is
             None, those reads are treated as `consistent` reads.
     """

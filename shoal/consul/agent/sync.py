@@ -53,8 +53,8 @@ class Sync:
         datacenter: The agent's datacenter.
         link: The client that reads and writes the replicated state.
         token: A function that returns the secret of the agent's own ACL token.
-        default: A function that returns the secret of the ACL token for requests that have no
-            token, or "" if no default token is set.
+        default: A function that returns the secret of the default ACL token, or "" if none is set.
+            The default token applies to requests that carry no token.
         patience: The average delay in seconds before a check's new output is written to the
             catalog, if the check's status is unchanged.
         rng: The source of the jitter that keeps agents from synchronising at the same time.
@@ -210,8 +210,9 @@ class Sync:
         If an error interrupts the writes, the next call of `compare` finds the unwritten changes.
 
         Raises:
-            ConsulError: There is no leader, or the node's registration or a deregistration fails
-                for a reason other than a missing permission. Other rejected writes are only logged.
+            ConsulError: There is no leader. Also raised if registering the node or deregistering a
+                record fails, unless the cause is a missing permission. Other rejected writes are
+                only logged.
         """
         if self._registered.get(_NODE) != self._node:
             node = self._node  # the node, like a check, may change during the write
@@ -336,7 +337,8 @@ class Sync:
 
         If `token` is empty, the agent's own token is tried first, and then the default token. The
         second attempt is needed because the agent's own token may lack permissions for services.
-        The default token has already authorised any HTTP registration that carried no token.
+        Using the default token is safe: if an HTTP registration carried no token, the agent has
+        already checked that registration against the default token.
         """
         request = {"Node": self._node["Node"], "SkipNodeUpdate": True} | what
         tokens = (token,) if token else (self._token(), self._default())
@@ -358,7 +360,7 @@ class Sync:
 
 
 async def _by_any(tokens: Iterable[str], write: Callable[[str], Awaitable[bool]]) -> None:
-    """Call `write` with each ACL token in turn, until a call is not denied with status 403.
+    """Call `write` with the first ACL token; after each 403 response, retry with the next token.
 
     Raises:
         ConsulError: No token has permission, or the write failed for another reason.

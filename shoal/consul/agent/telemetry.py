@@ -123,7 +123,7 @@ class Telemetry(Recorder):
             gc.callbacks.remove(collecting)
 
     def called(self, call: str, began: float, *, reads: bool = False) -> None:
-        """Count a read or write of the replicated state, and time it if Consul has a timer for it.
+        """Count a read or write of the replicated state; if `_CALLS` names a timer, update it.
 
         `call` is the name of the state function, and `began` is the `perf_counter` time at which
         the call started.

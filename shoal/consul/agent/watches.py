@@ -69,8 +69,7 @@ def read_watch(value: Any) -> Mapping[str, Any]:
     """Parse and validate a watch from a configuration file.
 
     Raises:
-        Malformed: `value` is not a valid watch, or does not specify exactly one command or HTTP
-            handler.
+        Malformed: `value` is not a valid watch, for example because it has no type or no handler.
     """
     watch: Mapping[str, Any] = _SHAPE(value, "watches")
     if not watch.get("type"):
