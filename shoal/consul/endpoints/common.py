@@ -28,7 +28,7 @@ async def change(
     *args: P.args,
     **options: P.kwargs,
 ) -> T:
-    """Run the ACL write `function`, in the primary datacenter if the write requires that.
+    """Run `function`, which writes ACL records, in the local or the primary datacenter.
 
     The write is first tried in the local datacenter. If only the primary datacenter may change the
     record, the write is then sent to the primary datacenter. If the request names a datacenter, the
@@ -68,11 +68,11 @@ async def need_write(agent: Agent, request: Request) -> None:
 
 
 async def check_rules(agent: Agent, request: Request, text: str, *, legacy: bool = False) -> None:
-    """Reject ACL rules that grant nothing, such as `agent = "read"` without a block.
+    """Reject ACL rules that lack a block (`agent = "read"`) or have an invalid `intentions` level.
 
-    The replicated state machine cannot do this check, because servers of older versions accept such
-    rules, and all servers must apply each log entry identically. All other errors in the rules are
-    detected later, when the log entry is applied.
+    The replicated state machine cannot do this check, because servers that run older Shoal versions
+    accept such rules, and all servers must apply each log entry identically. All other errors in
+    the rules are detected later, when the log entry is applied.
     """
     try:
         read_rules(text, legacy=legacy, is_new=True)
@@ -97,7 +97,7 @@ def filtered(request: Request, fields: Fields, values: Iterable[T]) -> list[T]:
 
 
 def node_meta(request: Request) -> dict[str, str]:
-    """Return the pairs of `?node-meta=KEY:VALUE`."""
+    """Return the request's `?node-meta=KEY:VALUE` parameters as a dictionary."""
     pairs = (pair.partition(":") for pair in request.all("node-meta"))
     return {name: value for name, _, value in pairs}
 

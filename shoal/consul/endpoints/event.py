@@ -1,4 +1,4 @@
-"""`/v1/event/`: user events, which reach all agents of a datacenter."""
+"""`/v1/event/`: user events, which are broadcast by gossip to the agents of a datacenter."""
 
 from __future__ import annotations
 

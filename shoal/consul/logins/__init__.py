@@ -8,5 +8,6 @@
 | fetching.py | requests to the servers that issue tokens |
 | service.py | the exchange of a bearer token for a Consul token, on a server |
 
-The module `state.auth_methods` stores auth methods, binding rules and the tokens of logins.
+The module `state.auth_methods` stores auth methods, binding rules and the Consul tokens that logins
+create.
 """

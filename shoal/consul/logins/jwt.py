@@ -1,6 +1,7 @@
-"""Auth methods of type `jwt`. PyJWT checks signatures, algorithms, audiences, issuers and times.
+"""Auth methods of type `jwt`.
 
-The behavior follows Consul's documentation of the JWT auth method, and RFC 7519.
+PyJWT checks a token's signature, algorithm, audience, issuer and validity period. The behavior
+follows Consul's documentation of the JWT auth method, and RFC 7519.
 """
 
 from __future__ import annotations
@@ -184,7 +185,8 @@ def identity_of(claims: dict[str, Any], settings: Settings) -> Identity:
     """Return the identity of a token's owner, for binding rules.
 
     Raises:
-        ConsulError: A claim does not have the type that the settings require.
+        ConsulError: A claim in `settings.claims`, or an item of a claim in `settings.lists`, is not
+            a string, number or boolean.
     """
     values = {
         name: _text(claim, value)

@@ -5,7 +5,7 @@
 | index.html | the page layout: navigation, token field and datacenter selector |
 | style.css | the light and dark themes |
 | main.js | view selection, and the controls of the page layout |
-| agent.js | requests to the agent, and waiting for changes |
+| agent.js | requests to the agent, including blocking queries that wait for changes |
 | dom.js | DOM elements; user-supplied text is never parsed as markup |
 | views/*.js | the views of services, nodes, keys, servers and the network map |
 
