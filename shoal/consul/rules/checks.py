@@ -98,14 +98,18 @@ class Tail:
 
 
 def seconds(definition: Mapping[str, Any], name: str, default: float) -> float:
-    """Return a duration field of a check definition in seconds; `default` if it is 0 or missing."""
+    """Return a duration field of a check definition, converted to seconds.
+
+    Return `default` if the field `name` is 0 or missing.
+    """
     return definition.get(name, 0) / SECOND or default
 
 
 def output_max(definition: Mapping[str, Any], limit: int = 0) -> int:
     """Return a check's output limit in bytes: its `OutputMaxSize`, capped by the agent's `limit`.
 
-    A `limit` of 0 sets no cap. If the check sets no `OutputMaxSize` either, return `OUTPUT_MAX`.
+    A `limit` of 0 sets no cap. If the check sets no `OutputMaxSize`, return `limit`, or
+    `OUTPUT_MAX` if `limit` is 0.
 
     >>> output_max({}), output_max({}, 9), output_max({"OutputMaxSize": 5}, 9)
     (4096, 9, 5)

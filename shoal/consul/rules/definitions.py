@@ -217,8 +217,8 @@ def check_meta(
 def _tagged_addresses(given: Definition | None, address: str, port: int) -> Definition | None:
     """Return a service's tagged addresses.
 
-    If `address` is an IP address, `address` and `port` are the default for `lan_ipv4` and
-    `wan_ipv4`, or for `lan_ipv6` and `wan_ipv6`, depending on the IP version.
+    If `address` is an IP address, the LAN and WAN tags of its IP version default to `address` and
+    `port`. For example, an IPv4 address is the default for `lan_ipv4` and `wan_ipv4`.
     """
     addresses = {
         tag: {"Address": tagged.get("Address", ""), "Port": tagged.get("Port", 0)}
@@ -267,7 +267,7 @@ def validate_check(check: Definition) -> None:
 def kind_of(check: Definition) -> str:
     """Return a health check's type, such as "http" or "ttl"; "" if no field selects a type.
 
-    If the definition has fields of several types, the type that comes first in this order applies:
+    If the definition has fields of several types, return the first matching type in this list:
     alias, docker, grpc, http, ttl, tcp, script, h2ping.
 
     >>> kind_of({"HTTP": "http://localhost/", "TCP": "localhost:80"}), kind_of({"TTL": 5})

@@ -161,8 +161,8 @@ def service_answer(
     """Return the answer with the addresses of a service's instances.
 
     A name that has a CNAME record must have no other records (RFC 1034, 3.6.2). The answer
-    therefore contains a CNAME record only if no instance has an IP address of the requested type,
-    and such an answer covers only one instance. An SRV query is answered with SRV records instead.
+    therefore contains a CNAME record only if no instance has an IP address of the requested type.
+    Such an answer covers only one instance. An SRV query is answered with SRV records instead.
     """
     if kind == "SRV":
         return _srv_answer(config, question, ttl, instances, known)
@@ -209,7 +209,7 @@ def _srv_target(
         config: The DNS settings.
         ttl: Seconds for which clients may cache the addresses.
         instance: The service instance, with its `Node` and `Service` records.
-        known: The resolved records of addresses that are host names.
+        known: The DNS records of the host names that the caller has resolved, keyed by host name.
         own: The DNS name of the instance's node, `NODE.node.DC.DOMAIN`.
     """
     address = address_of(instance)

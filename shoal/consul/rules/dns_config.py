@@ -27,10 +27,10 @@ class DnsConfig:
     Attributes:
         domain: The Consul domain.
         node_ttl: Seconds for which clients may cache answers about nodes.
-        service_ttl: The TTL in seconds of answers about services, keyed by `NAME`, `PREFIX*` or
-            `*`.
-        only_passing: Whether answers omit instances with a warning, in addition to critical
-            instances.
+        service_ttl: The TTL in seconds of answers about services. Each key is a service name, a
+            prefix followed by `*`, or `*` alone.
+        only_passing: Whether answers also omit instances that have a check in the warning state.
+            Instances with a critical check are always omitted.
         enable_truncate: Whether the TC flag is set in a truncated answer. A truncated answer with a
             CNAME record has the flag regardless of this setting.
         udp_answer_limit: The maximum number of records in a UDP answer to a client without
@@ -81,7 +81,7 @@ _WITHOUT_EFFECT: Final = frozenset({"cache_max_age", "max_stale", "use_cache", "
 
 
 def read_dns_config(domain: str, given: Mapping[str, Any]) -> DnsConfig:
-    """Validate the `dns_config` block `given`, and return the DNS settings for `domain`.
+    """Validate a `dns_config` block, and return the DNS settings for `domain`.
 
     Raises:
         ValueError: A setting is unknown, or has an invalid value.

@@ -217,7 +217,7 @@ class _Parser:
         return FilterError(f"1:{at + 1} ({at}): no match found")
 
     def _test(self, operator: str, selector: list[str], value: str) -> Test:
-        """Return a predicate that compares the field at `selector` with `value` by `operator`."""
+        """Return a predicate that applies `operator` to the field at `selector` and to `value`."""
         name = ".".join(selector)
         kind, steps = _resolve(self._fields, selector)
         if operator not in _operators(kind):

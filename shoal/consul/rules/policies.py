@@ -21,8 +21,8 @@ from kvstore.errors import RulesError
 class BadRules(ValueError):
     """ACL rules cannot be parsed.
 
-    The error message follows Consul's wording, unless the error is a syntax error other than a
-    missing closing brace.
+    The error message follows Consul's wording for invalid rules and for a missing closing brace.
+    Other syntax errors have Shoal's own wording.
     """
 
 

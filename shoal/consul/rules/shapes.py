@@ -1,7 +1,7 @@
-"""Decodes JSON into records as Go does.
+"""Decodes JSON into records, with error messages that follow Go's `encoding/json`.
 
 Field names are case-insensitive. Values of the wrong type are rejected, and so are unknown fields
-unless the shape sets `is_open`.
+unless the record's schema (`Shape`) sets `is_open`.
 
 A `Shape` lists the fields that a record may have, each with the function (`Kind`) that reads the
 field. The decoded record has its fields in the order of the shape, so that equal records are
@@ -155,7 +155,7 @@ def data(value: Any, field: str) -> bytes:
 
 
 def duration(value: Any, field: str) -> int:
-    """Read a duration, as text such as "10s" or as nanoseconds; return nanoseconds."""
+    """Return a duration in nanoseconds, given a string such as "10s" or a number of nanoseconds."""
     if isinstance(value, str):
         try:
             return parse_duration(value) if value else 0
