@@ -131,9 +131,9 @@ def allow_many_files() -> None:
 def log_to_output(level: str) -> logging.handlers.MemoryHandler:
     """Send the log to standard output in Consul's format, and return the buffering handler.
 
-    Log lines are buffered, so that the banner is printed first. The caller ends the buffering by
-    setting the handler's `capacity` to 0. A critical record or a full buffer flushes the lines
-    earlier.
+    Log lines are buffered, so that the agent's startup banner is printed first. The caller ends the
+    buffering by setting the handler's `capacity` to 0. A critical record or a full buffer flushes
+    the lines earlier.
     """
     handler = logging.StreamHandler(sys.stdout)
     handler.setFormatter(Formatter())
@@ -193,8 +193,8 @@ async def _run(
 async def _obey(agent: ServingAgent, signals: asyncio.Queue[signal.Signals]) -> int | None:
     """Handle signals until a signal, `consul leave` or a failure stops the agent.
 
-    Return 0 if the agent left the cluster, 1 if a signal stopped the agent without leaving, and
-    None if the agent failed and must be restarted.
+    Return 0 if the agent left the cluster. Return 1 if the agent stopped on a signal and did not
+    leave the cluster. Return None if the agent failed and must be restarted.
     """
     left = asyncio.create_task(agent.over.wait())
     broken = asyncio.create_task(agent.node.broken.wait())

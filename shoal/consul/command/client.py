@@ -236,7 +236,7 @@ class _Local(HTTPConnection):
 
 
 class _Secure(HTTPSConnection):
-    """A TLS connection to an agent whose certificate name may differ from its address."""
+    """A TLS connection that checks the agent's certificate against `name` instead of `host`."""
 
     def __init__(
         self, host: str, port: int, timeout: float | None, context: ssl.SSLContext, name: str

@@ -1,4 +1,4 @@
-"""Formats tables as Consul does, with no borders and two spaces between columns."""
+"""Formats tables as Consul does: columns are separated by two spaces, and there are no borders."""
 
 from __future__ import annotations
 

@@ -94,7 +94,7 @@ def _checked(wanted: Sequence[str], duration: float, interval: float) -> list[st
 def _capture(
     line: Line, folder: Path, targets: Sequence[str], duration: float, interval: float
 ) -> None:
-    """Write the diagnostic data that `targets` selects to files in `folder`.
+    """Fetch the diagnostic data for each of `targets`, and write the data to files in `folder`.
 
     Host, agent and member data is fetched once. Then, for `duration` seconds, the log is streamed
     and the metrics are fetched every `interval` seconds.

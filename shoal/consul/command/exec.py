@@ -32,7 +32,7 @@ _FAILED: Final = 2
 
 @define
 class Progress:
-    """The results of a job that `consul exec` has received so far.
+    """The results that `consul exec` has received so far from the nodes that run a job.
 
     Attributes:
         seen: The KV keys that have already been processed.

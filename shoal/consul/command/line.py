@@ -32,7 +32,8 @@ class Option(NamedTuple):
     Attributes:
         name: The option's name, without the dash.
         about: The description for the help.
-        value: The type of the option's value, such as "string"; "" for a switch.
+        value: The placeholder that the help shows for the option's value, such as "file". It is
+            empty for a boolean flag.
     """
 
     name: str

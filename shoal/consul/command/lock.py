@@ -117,8 +117,9 @@ class Lock:
         return self._session in self._change(enter)
 
     def _change(self, change: Any) -> dict[str, bool]:
-        """Call `change` on the semaphore's holders, and write the result with check-and-set.
+        """Update the semaphore's holders with a check-and-set write.
 
+        `change` receives the current holders as a dictionary, and modifies the dictionary in place.
         Return the new holders, or {} if another client updated the holders first.
         """
         entry, _ = self._entry(0, 0)
@@ -180,7 +181,7 @@ class Lock:
 
 @contextmanager
 def session(client: Client, name: str) -> Iterator[str]:
-    """Create a session, and keep renewing it during a `with` block."""
+    """Create a session, keep renewing it during a `with` block, and destroy it afterwards."""
     sent = {"Name": name, "TTL": f"{_TTL:.0f}s"}
     id_: str = client.put("/v1/session/create", sent)["ID"]
     over = threading.Event()
@@ -264,7 +265,8 @@ def _start(line: Line, command: list[str]) -> subprocess.Popen[bytes]:
 def _guard(child: subprocess.Popen[bytes], held: Lock, retries: int) -> None:
     """Terminate `child` if the lock is lost.
 
-    `child` is also terminated if more than `retries` consecutive requests to check the lock fail.
+    The lock is checked repeatedly. `child` is also terminated if more than `retries` checks in a
+    row fail with a `RequestError`.
     """
     failures = 0
     while child.poll() is None:

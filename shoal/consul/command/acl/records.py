@@ -1,4 +1,7 @@
-"""The subcommands that all record types of `shoal consul acl` share: read, list and delete."""
+"""The generic `read`, `list` and `delete` subcommands of `shoal consul acl`.
+
+Each function takes a record type, such as "token", "policy" or "role".
+"""
 
 from __future__ import annotations
 
