@@ -1,4 +1,4 @@
-"""Runs a Consul-compatible server for tests in this process, without a binary or container.
+"""Runs an in-process Consul-compatible server for tests, without a binary or container.
 
     with shoal.consul.testing.server() as consul:
         client = py_consul.Consul(port=consul.port)

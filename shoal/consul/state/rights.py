@@ -65,7 +65,10 @@ class TokenAccess:
         return self._authorizer.decide_prefix(prefix, level).allowed
 
     def may_name(self, key: str) -> bool:  # noqa: ARG002
-        """Return True for every key; the `Asked` wrapper denies the keys of internal records."""
+        """Return whether a request may refer to `key`; always True for this class.
+
+        The wrapper class `Asked` returns False for the keys of internal records.
+        """
         return True
 
 
@@ -84,7 +87,7 @@ class Rights:
         return self._settings
 
     def cover_records(self, store: Store) -> bool:
-        """Return whether writes check the permission for each individual record."""
+        """Return whether a write needs permission for every record that it affects."""
         return bool(self.settings(store).get("CoverRecords"))
 
     def _refresh(self, store: Store) -> None:

@@ -22,7 +22,7 @@ PART: Final = 400_000
 
 
 def allowed(state: Reader) -> Found:
-    """Reject a request that may not save or restore the state."""
+    """Reject the request unless it has permission to save or restore the state (ACL write)."""
     need(state.access, "acl", "", WRITE)
     return Found(None, state.store.applied_index)
 
@@ -45,8 +45,9 @@ def stage(state: Draft, id_: str, place: int, part: bytes) -> None:
 def restore(state: Draft, id_: str) -> None:
     """Replace the state with the snapshot whose parts were uploaded under `id_`.
 
-    If `state.checks_records` is true, the cluster keeps its current ACL settings, such as the
-    default policy. Tokens, policies and roles come from the snapshot.
+    Tokens, policies and roles come from the snapshot. The cluster keeps its current ACL settings,
+    such as the default policy, provided that all servers support per-record permission checks
+    (`state.checks_records`).
     """
     need(state.access, "acl", "", WRITE)
     reader = SnapshotReader(Store.importer)

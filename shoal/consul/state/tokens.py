@@ -80,7 +80,7 @@ def establish(state: Draft, settings: Record, master: Record | None) -> str:
     anonymous token and the configured management token.
 
     Args:
-        state: The write's view of the replicated state.
+        state: The replicated state, including this call's uncommitted changes.
         settings: The ACL settings. `Secret` is a new secret for the servers' internal token, and is
             used only if no secret is stored yet. `CoverRecords` enables permission checks for each
             record, and is set once all servers support such checks. `Primary` names the primary
@@ -123,14 +123,15 @@ def bootstrap(state: Draft, accessor: str, secret: str, reset: int) -> Record:
     """Create the first management token; a second bootstrap is rejected unless `reset` allows it.
 
     Args:
-        state: The write's view of the replicated state.
+        state: The replicated state, including this call's uncommitted changes.
         accessor: The accessor ID of the new token.
         secret: The secret ID of the new token.
         reset: The reset index in the file `acl-bootstrap-reset`, which an operator writes to allow
             another bootstrap; 0 if there is no file. The reset index must equal the index of the
             previous bootstrap. Any client could guess that index, so a reset also needs a token
             with ACL write permission, such as the servers' internal token. The permission is
-            checked only if `state.checks_records` is true.
+            checked only once all servers support per-record permission checks
+            (`state.checks_records`).
     """
     if primary := primary_of(state):
         raise denied(f"the first token is made in the primary datacenter, {primary}")
@@ -158,7 +159,7 @@ def create(state: Draft, token: Record, ttl: int, expires: float = 0.0) -> Recor
     """Create and return a token.
 
     Args:
-        state: The write's view of the replicated state.
+        state: The replicated state, including this call's uncommitted changes.
         token: The token's fields, including `AccessorID` and `SecretID`.
         ttl: Nanoseconds after which the token expires; 0 for no TTL.
         expires: The time at which the token expires, in seconds since 1970; 0 for none. Only one of
@@ -202,7 +203,7 @@ def update(state: Draft, token: Record, expires: float = 0.0) -> Record:
     """Replace a token's description, policies, roles and identities; return the updated token.
 
     Args:
-        state: The write's view of the replicated state.
+        state: The replicated state, including this call's uncommitted changes.
         token: The token's new fields.
         expires: The expiration time in the request, which must equal the token's stored expiration
             time; 0 if the request has none.
