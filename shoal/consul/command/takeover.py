@@ -57,7 +57,11 @@ def take_over(client: Client, records: Mapping[str, list[Record]]) -> Iterator[s
 
 
 def omission_warnings(omitted: Mapping[str, list[Any]]) -> Iterator[str]:
-    """Yield a warning for each omitted record type, and for each non-default autopilot setting."""
+    """Yield warnings about the parts of a snapshot that are not imported.
+
+    There is one warning for each such record type, and one for each autopilot setting that differs
+    from its default.
+    """
     for kind, records in omitted.items():
         if kind == "autopilot":
             for record in records:
@@ -72,8 +76,8 @@ def omission_warnings(omitted: Mapping[str, list[Any]]) -> Iterator[str]:
 def _rights(client: Client, records: Mapping[str, list[Record]]) -> Iterator[str]:
     """Import ACL policies, roles and tokens; yield a summary line for each record type.
 
-    Imported tokens and roles refer to their policies and roles by name, because imported policies
-    and roles get new IDs. Legacy tokens, expiring tokens and tokens from logins are skipped.
+    Policies and roles do not keep their IDs from the snapshot, so the import requests refer to them
+    by name. Legacy tokens, expiring tokens and tokens from logins are skipped.
     """
     policies = [record for record in records["policies"] if record["ID"] != _MANAGEMENT]
     names = {record["ID"]: record["Name"] for record in records["policies"] + records["roles"]}

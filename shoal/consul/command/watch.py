@@ -32,7 +32,7 @@ _KINDS: Final = {
 
 
 def watch(line: Line, handle: Handler | None = None) -> int:
-    """Run a command with the current result, and again after each change.
+    """Run a command with the watched query's current result, and again after each change.
 
     If there is neither a command nor `handle`, print the current result once instead.
 

@@ -104,7 +104,8 @@ def write_answer(
 ) -> bytes:
     """Encode the DNS response to `question`, truncated to the client's size limit.
 
-    `recurses` sets the "recursion available" flag.
+    Truncation keeps at least one record, even if that record exceeds the limit. `recurses` sets the
+    "recursion available" flag.
     """
     asked = question.message
     kept = asked.flags & (dns.flags.RD | dns.flags.CD)
@@ -153,7 +154,10 @@ def _fitting(question: Question, answer: Answer, size: int, *, compress: bool) -
 
 
 def _first(answer: Answer, count: int) -> Answer:
-    """Keep only `answer`'s first `count` records, and the additional records for their targets."""
+    """Return a copy of `answer` with only the first `count` records.
+
+    Additional records are kept only for the targets of the remaining SRV and CNAME records.
+    """
     records = answer.records[:count]
     wanted = {record.data[-1] for record in records if record.type in {"SRV", "CNAME"}}
     additional = [record for record in answer.additional if record.name in wanted]
@@ -258,7 +262,7 @@ def _packed(address: str) -> bytes:
 
 @lru_cache(maxsize=4096)
 def _is_writable(record: Record) -> bool:
-    """Return whether a record's names fit DNS's size limits; a node name may be too long."""
+    """Return whether a record's names fit DNS's size limits, which a long node name can exceed."""
     names = record.name, *(field for field in record.data if isinstance(field, str))
     return record.type == "TXT" or all(map(_is_name, names))
 

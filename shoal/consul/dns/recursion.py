@@ -37,7 +37,10 @@ class Recursion:
     async def ask(
         self, message: dns.message.Message, *, is_tcp: bool = False
     ) -> dns.message.Message | None:
-        """Return the first recursor response with the code NOERROR or NXDOMAIN, or None."""
+        """Query the recursors in order, and return the first NOERROR or NXDOMAIN response.
+
+        Return None if no recursor sends such a response.
+        """
         for host, port in self._servers:
             try:
                 ask = dns.asyncquery.tcp if is_tcp else dns.asyncquery.udp

@@ -73,9 +73,10 @@ async def clone(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/acl/info/")
 @with_acl
 async def info(agent: Agent, request: Request) -> Response:
-    """Look up the token whose secret is in the path; return a list of one legacy-format token.
+    """Return the token whose secret is in the path, in the legacy format.
 
-    The list is empty if the token is unknown, or if the legacy format cannot represent the token.
+    The response is a list with one element. The list is empty instead if the token is unknown, or
+    if the legacy format cannot represent the token.
     """
     reply = await agent.read(request, old_tokens.token, request.named("Missing ACL"))
     return json_of([] if reply.value is None else [reply.value], headers=reply.headers)

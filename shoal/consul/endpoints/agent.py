@@ -88,7 +88,10 @@ async def members(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/agent/join/")
 async def join(agent: Agent, request: Request) -> Response:
-    """Join the LAN gossip pool, or with `?wan=1` the WAN pool, through the address in the path."""
+    """Join a gossip pool by contacting the address in the path.
+
+    The agent joins the LAN pool by default, and the WAN pool with `?wan=1`.
+    """
     await need_agent(agent, request, WRITE)
     await (agent.datacenters if is_on(request, "wan") else agent).join(request.rest)
     return empty()

@@ -218,9 +218,10 @@ def worst_of(statuses: list[str]) -> str:
 
 
 def health_of(agent: Agent, record: Definition | None) -> dict[str, Any]:
-    """Return a service with its own and its node's health checks, and their worst status.
+    """Return a service, its health checks, and the worst status among those checks.
 
-    If `record` is None, the status is "critical".
+    The checks are the service's checks and the node's checks. If `record` is None, the status is
+    "critical".
     """
     if record is None:
         return {"AggregatedStatus": "critical", "Service": None, "Checks": None}
