@@ -3,7 +3,7 @@
 A body's timeout is `TIME` seconds, plus one second for each `RATE` bytes received. If the
 incomplete bodies together exceed `SIZE_MAX` bytes, the oldest body is aborted. A body that is sent
 without pauses is rarely aborted, because such a body is normally complete before it becomes the
-oldest.
+oldest. A body whose own size limit is above `SIZE_MAX`, such as a snapshot, may grow to that limit.
 """
 
 from __future__ import annotations

@@ -3,12 +3,12 @@
 | client behaviour | consequence |
 |---|---|
 | sends no or partial request headers | disconnected after `HEAD_TIME` seconds |
-| sends partial headers | disconnected, oldest first, if more than `SILENT_MAX` clients do so |
 | does not finish the TLS handshake | disconnected after `HANDSHAKE_TIME` seconds |
 | is idle between requests | disconnected after 2 minutes, or when file descriptors run low |
 | exceeds `http_max_conns_per_client` connections | the new connection gets status 429 |
 
-The `bodies` module limits request bodies.
+If more than `SILENT_MAX` connections have sent no or partial request headers, the oldest are closed
+before their timeout. The `bodies` module limits request bodies.
 """
 
 from __future__ import annotations

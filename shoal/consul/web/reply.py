@@ -40,7 +40,7 @@ class Reply:
 
     Attributes:
         found: The value that was read, with its index.
-        consistency: "leader", "consistent" or "stale".
+        consistency: "leader" (the default mode), "consistent" or "stale".
         last_contact: Milliseconds since the responding server's last contact with the
             leader.
         knows_leader: Whether the responding server knows a leader.

@@ -37,7 +37,7 @@ class Reading:
     """The consistency mode and the blocking-query parameters of a read request.
 
     Attributes:
-        consistency: "leader", "consistent" or "stale".
+        consistency: "leader" (the default mode), "consistent" or "stale".
         index: The `X-Consul-Index` of an earlier response. The read blocks until the result's index
             is higher, or until about `wait` seconds have passed. With 0, the read returns
             immediately.

@@ -29,7 +29,7 @@ class Response:
     Attributes:
         status: The HTTP status code.
         headers: Headers to send in addition to the headers that the server adds to every response.
-        value: The body as a value, which is sent as JSON if `body` and `stream` are None.
+        value: The Python object to send as the JSON body, if `body` and `stream` are None.
         body: The body as bytes; b"" for an empty one.
         kind: The `Content-Type` of `body` or `stream`.
         stream: Yields the chunks of a streaming body.
@@ -88,7 +88,7 @@ def is_long(value: Any) -> bool:
 
 
 def json_pieces(value: Any, *, pretty: bool = False) -> Iterator[bytes]:
-    """Yield the output of `write_json` for a list or an object, a few records at a time.
+    """Yield the output of `write_json` for a list or a dict, a few records at a time.
 
     >>> [*json_pieces({"a": 1, "b": 2})]
     [b'{', b'"a":1,"b":2', b'}']

@@ -60,7 +60,7 @@ class JsonBody:
             self.data = write_json(value, pretty=pretty)
 
     def __bool__(self) -> bool:
-        """Return the truth value of the value before encoding, such as False for None or []."""
+        """Return `bool(value)` for the original value, so a body of None or [] is false."""
         return self._is_true
 
     async def encode(self) -> None:
@@ -113,8 +113,8 @@ class ResponseCache:
         Args:
             request: The request.
             token: The secret of the request's token.
-            read: The function that runs the read. Its argument is a function that returns the
-                cached result for a version of the state, or None.
+            read: The function that runs the read. It is called with a `Lookup` function, which
+                returns the cached result for a version of the state, or None on a cache miss.
             render: Converts the result of the read to the value to encode; None encodes the result
                 unchanged.
         """
