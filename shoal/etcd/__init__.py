@@ -1,4 +1,4 @@
-"""An etcd-compatible server: the command `shoal etcd` in production, and `server` in tests.
+"""An etcd-compatible server: run `shoal etcd` in production, or call `server()` in tests.
 
     with shoal.etcd.server() as etcd:
         client = etcd3.client(etcd.host, etcd.port)

@@ -95,7 +95,7 @@ async def agree_on_key(settings: Settings, own: socket.socket) -> bytes:
 
 
 async def _have_none(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:  # noqa: ARG001
-    """Send the key response of a server that has no gossip encryption key yet."""
+    """Respond to a key request by reporting that this server has no gossip key yet."""
     writer.write(b"\0")
     writer.close()
 

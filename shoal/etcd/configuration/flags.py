@@ -31,7 +31,7 @@ class ConfigurationError(ValueError):
 
 
 def read_settings(arguments: Sequence[str], environment: Mapping[str, str]) -> dict[str, str]:
-    """Return the settings from the command line, the environment or the file, by flag name.
+    """Return the settings from the command line, environment or file, keyed by flag name.
 
     Raises:
         ConfigurationError: The command line or the file is malformed.
@@ -82,7 +82,7 @@ def unknown_variables(environment: Mapping[str, str]) -> str:
 
 
 def _current(name: str) -> str:
-    """Return a setting's name in `SETTINGS`, which omits the prefix `experimental-`."""
+    """Remove the prefix `experimental-` from `name`, if the result is a key of `SETTINGS`."""
     short = name.removeprefix(_EXPERIMENTAL)
     return short if short in SETTINGS else name
 

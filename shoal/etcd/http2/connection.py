@@ -94,7 +94,7 @@ class Connection:
 
     Attributes:
         sender: Sends responses, and tracks the requests in flight.
-        is_over: Whether a GOAWAY frame has been queued, so that the caller must close the socket.
+        is_over: Whether a GOAWAY frame has been queued. If so, the caller must close the socket.
         pings: The number of pings that the client has sent since the caller last reset this count.
         defers_ping: If true, the client's next ping is not acknowledged until `acknowledge_ping` is
             called or another ping arrives.

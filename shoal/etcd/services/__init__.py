@@ -1,1 +1,1 @@
-"""The gRPC services of etcd's v3 API, whose handlers `shoal.etcd.web.calls` invokes."""
+"""The gRPC services of etcd's v3 API. The module `shoal.etcd.web.calls` calls their handlers."""

@@ -57,7 +57,7 @@ class EtcdNode(KeyedNode):
 
 
 class Backend:
-    """One server's access to the cluster state.
+    """The object through which one server's gRPC services read and write the replicated state.
 
     Args:
         node: The server's running node.
@@ -142,7 +142,7 @@ class Backend:
         return lambda message, caller: self.change(name, message, caller)
 
     def administering(self, name: str) -> Respond:
-        """Return a handler that replicates each request for the method `name` through the log.
+        """Return a handler that replicates each `name` request and waits for the local replica.
 
         Before responding, the handler waits until this server has applied the request. If that wait
         times out, the handler still returns the response, because the request has succeeded.
@@ -227,7 +227,7 @@ class Backend:
         return self._answer(self.copy.read(request[1:]))
 
     def read_now(self, method: str, message: bytes, caller: Caller) -> bytes:
-        """Respond to a read from the current state of the local replica."""
+        """Serve a read request immediately, using the current state of the local replica."""
         return self._answer(self.copy.read(encode_request(method, self.user(caller), message)[1:]))
 
     async def until_acknowledged(self) -> None:
