@@ -1,9 +1,10 @@
 """In-memory secondary indexes, which find records by name, by node or by service ID.
 
-The indexes are not part of the replicated state. A directory is a group of records with a common
-key prefix, such as all policies or one node's checks. Each server builds the index of a directory
-at the first lookup in that directory, and then updates the index as the directory changes. Existing
-data therefore needs no migration, and servers of different versions have the same replicated state.
+The indexes are not part of the replicated state. Each index covers one directory: a group of
+records with a common key prefix, such as all policies or one node's checks. Each server builds the
+index of a directory at the first lookup in that directory, and then updates the index as the
+directory changes. Existing data therefore needs no migration, and servers of different versions
+have the same replicated state.
 """
 
 from __future__ import annotations
@@ -59,8 +60,8 @@ class Lookups:
     def keys(self, text: str, table: str, *names: str) -> Iterable[str]:
         """Return the store keys of the records whose indexed field equals `text`, ignoring case.
 
-        Only the records of `table` whose primary key starts with the components `names` are
-        searched. `text_of` selects the indexed field, such as a policy's name.
+        The search covers only the records of `table` whose primary key starts with `names`.
+        `text_of` selects the indexed field, such as a policy's name.
         """
         directory = path(table, *names, "")
         index = self._indexes.get(directory)

@@ -1,4 +1,4 @@
-"""The catalog writes with which the leader records the gossip status of each agent.
+"""The functions that the leader calls to record each agent's gossip status in the catalog.
 
 Source: Consul agent/consul/leader.go (handleAliveMember and related functions).
 """

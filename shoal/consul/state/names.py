@@ -10,9 +10,10 @@ from shoal.consul.state.reader import Found, Reader
 
 
 def owner(state: Reader, address: str) -> Found:
-    """Return the owner of an address as `["node", name]` or `["service", name]`, or None.
+    """Find the node or service that is registered with `address`.
 
-    A node takes precedence over a service.
+    The result is `["node", name]`, `["service", name]` or None. A node takes precedence over a
+    service. Nodes and services that the request may not read are skipped.
     """
     may = state.access.allows
     for node in state.records("nodes"):

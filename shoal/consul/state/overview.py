@@ -30,7 +30,10 @@ def nodes(state: Reader) -> Found:
 
 
 def node(state: Reader, name: str) -> Found:
-    """Return a node with its services and checks, or None."""
+    """Return a node with the services and checks that the request may read.
+
+    The result is None if the node is unknown, or if the request may not read the node.
+    """
     record = find_node(state, name)
     if record is None or not state.access.allows("node", record["Node"], READ):
         return state.found(None, *_TABLES)
@@ -50,7 +53,10 @@ def _whole(state: Reader, record: Record) -> Record:
 
 
 def services(state: Reader, datacenter: str) -> Found:
-    """Return a summary of each service, with the number of passing, warning and critical checks."""
+    """Return a summary of each service that the request may read.
+
+    A summary includes the numbers of passing, warning and critical checks.
+    """
     shown: dict[str, Record] = {}
     for node in state.records("nodes"):
         if not state.access.allows("node", node["Node"], READ):

@@ -158,7 +158,7 @@ def role(state: Reader, id_: str, name: str) -> Found:
 
 
 def roles(state: Reader, policy_id: str) -> Found:
-    """Return all roles, or the roles that link to a policy."""
+    """Return the roles that link to the policy `policy_id`, or all roles if `policy_id` is ""."""
     need(state.access, "acl", "", READ)
     shown = [
         describe_role(state, record)
@@ -184,7 +184,9 @@ def describe_role(state: Reader, record: Record | None) -> Record:
 
 
 def link_policies(state: Reader, links: Iterable[Record]) -> list[str]:
-    """Return the distinct policy IDs for `links`, each of which has a policy's `ID` or `Name`.
+    """Resolve policy links to a list of policy IDs without duplicates.
+
+    Each link identifies a policy by `ID` or by `Name`.
 
     Raises:
         ConsulError: A linked policy is unknown.

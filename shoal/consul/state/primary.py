@@ -18,7 +18,7 @@ def primary_of(state: Draft) -> str:
     """Return the primary datacenter, or "" if the local datacenter is the primary.
 
     The result is also "" while `state.checks_records` is false, which is the case until all servers
-    have been upgraded.
+    support per-record permission checks.
     """
     settings = state.record("settings", "acl") if state.checks_records else None
     return "" if settings is None else str(settings.get("Primary", ""))

@@ -92,7 +92,7 @@ def _rivals(state: Draft, query: Record) -> list[Record]:
 
 
 def _plain(state: Reader, name: str) -> list[Record]:
-    """Return the prepared queries that are named `name`, ignoring case, except for templates."""
+    """Return the non-template prepared queries that are named `name`, ignoring case."""
     found = state.matching(name, "queries") if name else ()
     return [query for query in found if not query["Template"]["Type"]]
 
@@ -155,7 +155,10 @@ def query(state: Reader, id_: str) -> Found:
 
 
 def queries(state: Reader) -> Found:
-    """Return all queries that the request may read."""
+    """List the prepared queries that the request may read.
+
+    An unnamed query that is not a template is listed only if the request has `acl:write`.
+    """
     shown = [
         _shown(state.access, record)
         for record in state.records("queries")
@@ -273,9 +276,10 @@ def _may(access: Access, record: Record, level: int) -> bool:
 
 
 def _has_name(record: Record) -> bool:
-    """Return whether a query has a name or is a template, so that ACL rules apply to it.
+    """Return whether a prepared query has a name or is a template.
 
-    A query that is neither named nor a template is protected only by keeping its ID secret.
+    ACL `query` rules apply only to such queries. Any other query is accessible to every client that
+    knows the query's ID.
     """
     return bool(record["Name"] or record["Template"]["Type"])
 

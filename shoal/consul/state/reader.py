@@ -51,9 +51,10 @@ class Found:
 class Shown:
     """A list of rows that are converted to the response format lazily, during iteration.
 
-    A long list therefore blocks the event loop only about a tenth as long as it would if all rows
-    were converted in advance. Rows are immutable, so the list reflects the state at the time the
-    list was created.
+    The HTTP server encodes a long list in pieces, and lets the event loop run between the pieces.
+    The loop is therefore blocked only about a tenth as long as it would be if all rows were
+    converted in advance. Rows are immutable, so the list reflects the state at the time the list
+    was created.
 
     Args:
         rows: The stored rows to convert.
@@ -101,7 +102,7 @@ class Reader:
 
     @property
     def checks_records(self) -> bool:
-        """Whether the permission for every affected record must be checked.
+        """Whether ACL permissions are checked separately for each record that the request affects.
 
         For a write, this is False until all servers support such checks; see `tokens.establish`.
         """
@@ -113,9 +114,10 @@ class Reader:
         return None if row is None else _record(row)
 
     def records(self, table: str, *names: str) -> Iterator[Record]:
-        """Yield the records of `table` whose primary key starts with the components `names`.
+        """Yield the records of `table` whose primary key starts with `names`.
 
-        The records are sorted by key.
+        A primary key is a sequence of strings, such as a node name and a service ID. The records
+        are sorted by key.
         """
         return map(_record, self._rows(path(table, *names, "")))
 
@@ -123,7 +125,7 @@ class Reader:
         """Yield the records of `table` whose indexed field equals `text`, ignoring case.
 
         `lookups.text_of` selects the indexed field, such as a policy's name. Only records whose
-        primary key starts with `names` are included, sorted by key.
+        primary key starts with `names` are included. The records are sorted by key.
         """
         wanted = text.lower()
         for key in sorted(self._keys_matching(wanted, table, *names)):
@@ -141,7 +143,7 @@ class Reader:
             yield tuple(map(unescape, row[0][len(prefix) :].split("/"))), _record(row)
 
     def names(self, table: str, *names: str) -> Iterator[tuple[str, ...]]:
-        """Yield the rest of each primary key in `table` that starts with the components `names`.
+        """Yield each primary key of `table` that starts with `names`, with that prefix removed.
 
         Unlike `items`, this method does not decode the records.
         """

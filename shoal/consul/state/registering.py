@@ -1,9 +1,9 @@
-"""Catalog writes, with their cascading effects.
+"""The functions that write and delete catalog records, including cascading deletions.
 
 Each table and each service has a last-change index, which blocking queries watch. A write updates
 that index for its table, and for every service whose health the write may affect. When a service
-loses its last instance, the service's index is deleted, and the index `VANISHED`, which all removed
-services share, is updated instead.
+loses its last instance, the service's index is deleted. The write then updates the index
+`VANISHED`, which all removed services share.
 
 If `Draft.checks_records` is true, the public write functions check the permission for both the old
 and the new version of a record. Deleting dependent records, such as a node's services and checks,

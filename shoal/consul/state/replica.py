@@ -1,9 +1,10 @@
 """One replica of the state, which applies log entries and serves reads.
 
-A Raft log entry is either a `kvstore` command, such as the leader's internal commands, or a call. A
-call contains the name of a function in this package and the function's arguments. The function runs
-on every server when the entry is applied, so no other change can interleave. The function must be
-deterministic: it may use only the state and its arguments, and no clock or randomness.
+The payload of a Raft log entry is either a call or a `kvstore` command. The leader uses `kvstore`
+commands for its internal work. A call contains the name of a function in this package and the
+function's arguments. The function runs on every server when the entry is applied, so no other
+change can interleave. The function must be deterministic: it may use only the state and its
+arguments, and no clock or randomness.
 """
 
 from __future__ import annotations
@@ -136,7 +137,8 @@ class ConsulReplica(Replica):
         """Advance the replica's applied index to `index`, and record it as the recovery index.
 
         This method is called when a cluster is recovered from one server. Every later read reports
-        an index of at least `index`, so all waiting blocking queries return.
+        an index of at least `index`, so a blocking query with an index from before the recovery
+        returns immediately.
         """
         super().skip_to(index - 1)
         self.store.apply(Put(_RECOVERED, b"\x80"), index=index)  # an empty record
@@ -151,7 +153,7 @@ class ConsulReplica(Replica):
 
     @property
     def covers_records(self) -> bool:
-        """Whether writes check the permission for each individual record."""
+        """Whether ACL permissions are checked separately for each record that a write affects."""
         return self._rights.cover_records(self.store)
 
     def access(self, secret: str, at: float) -> Access:
