@@ -70,8 +70,10 @@ def put(state: State, message: Any, now: int) -> bool:
 def txn(state: State, message: Any, now: int) -> Outcome | None:
     """Run a compare-and-swap transaction; return None if the fast path does not apply.
 
-    The transaction must have one comparison of a key's version or revision, one put on success, and
-    at most one single-key read on failure. Its size must not exceed `SIZE_MAX` bytes.
+    The transaction must have exactly one comparison, of a key's version or revision. The `success`
+    branch must be one put, and the `failure` branch must be empty or one single-key read. Neither
+    operation may use options, except that the put may have a lease. The transaction's size must not
+    exceed `SIZE_MAX` bytes.
     """
     if len(message.compare) != 1 or len(message.success) != 1 or len(message.failure) > 1:
         return None

@@ -1,4 +1,4 @@
-"""The database size that the quota limits: keys, uncompacted history and leases."""
+"""Computes the database size for the storage quota, from keys, uncompacted history and leases."""
 
 from __future__ import annotations
 

@@ -35,7 +35,8 @@ class User:
     """A user.
 
     Attributes:
-        password: The bcrypt hash; empty for a user without a password, who needs a certificate.
+        password: The bcrypt hash of the password. Empty if the user has no password, and must
+            authenticate with a client certificate.
         roles: The names of the user's roles.
     """
 

@@ -1,7 +1,8 @@
 """gRPC on the server side of an HTTP/2 connection: calls, their messages and their status.
 
 Each gRPC method is implemented by an asynchronous function. A unary method takes one message and
-returns one message. A streaming method takes the call, and reads and sends any number of messages.
+returns one message. A streaming method takes a call object (`Exchange`), through which the method
+reads and sends any number of messages.
 
 Source: gRPC's PROTOCOL-HTTP2.md.
 """
@@ -325,7 +326,10 @@ class Calls:
             call.run()
 
     def received(self, stream: Stream, data: bytes) -> None:
-        """Pass request body bytes to the stream's call; start a unary call once it is complete."""
+        """Pass request body bytes to the stream's call.
+
+        A unary call starts once its whole request message has arrived.
+        """
         call: Call = stream.call
         try:
             call.received(data)

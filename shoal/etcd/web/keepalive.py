@@ -40,7 +40,7 @@ class KeepaliveMonitor:
         self._strikes = 0
 
     def start(self) -> None:
-        """Start monitoring, unless the settings disable pings."""
+        """Start pinging the client whenever it is idle, unless the settings disable such pings."""
         if self._settings.interval and self._settings.timeout:
             self._check(-inf)
 
