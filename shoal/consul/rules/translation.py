@@ -1,4 +1,4 @@
-"""Translates addresses in responses about other datacenters to WAN addresses."""
+"""Substitutes WAN addresses for the LAN addresses in a response from another datacenter."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ACL permissions of a request, which the read and write functions of `state` check."""
+"""The ACL permissions of a request. The functions in `shoal.consul.state` check them."""
 
 from __future__ import annotations
 

@@ -5,6 +5,9 @@ its election. Until that write is applied, the state has no ACL settings, or has
 before the servers restarted with a new configuration. Each server has its own `AclGate`, which
 controls which reads and proposals the server accepts. The gate never affects how a log entry is
 applied.
+
+Raft status reads and requests with the servers' internal token are not delayed. A delayed request
+fails after a timeout.
 """
 
 from __future__ import annotations
@@ -42,7 +45,8 @@ class AclGate:
     def is_open(self, stored: Record, *, writes: bool) -> bool:
         """Return whether the replicated ACL settings `stored` are as strict as the configured ones.
 
-        If `writes` is true, the server must also have caught up with the log.
+        If `writes` is true, the server must also have caught up with the log. The result is always
+        True if ACLs are disabled in this server's configuration.
         """
         if not self.enabled:
             return True

@@ -23,8 +23,9 @@ from shoal.consul.state.replica import ConsulReplica
 def is_needed(replica: ConsulReplica, token: str) -> bool:
     """Return whether a write needs a dry run that checks the permissions of the ACL `token`.
 
-    The pre-check is needed until the servers check per-record permissions when they apply log
-    entries. A write with the servers' internal token never needs the pre-check.
+    The dry run is needed only during a rolling upgrade, while the servers still apply log entries
+    without per-record permission checks. A write with the servers' internal token never needs the
+    dry run.
     """
     return not replica.covers_records and replica.secret not in {"", token}
 

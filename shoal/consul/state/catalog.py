@@ -98,8 +98,10 @@ def deregister(state: Draft, node: str, service: str, check: str) -> bool:
     """Deregister a service, a health check or a whole node from the catalog; return True.
 
     If `service` is set, that service is removed. Otherwise, if `check` is set, that check is
-    removed. If neither is set, the node is removed with its services and checks. An unknown record
-    is ignored if the token may write the node; otherwise the request is rejected.
+    removed. If neither is set, the node is removed with its services and checks.
+
+    If the record does not exist, the request succeeds only if the token has `node:write` for the
+    node.
     """
     if not node:
         raise ConsulError(500, "Must provide node")
@@ -200,7 +202,10 @@ def _need_service(state: Draft, name: str) -> None:
 
 
 def nodes(state: Reader, meta: dict[str, str], near: str) -> Found:
-    """Return the readable nodes whose metadata contains all the pairs in `meta`."""
+    """Return the nodes whose metadata contains all the pairs in `meta`.
+
+    Nodes that the request may not read are omitted.
+    """
     shown = [
         node
         for node in state.records("nodes")
@@ -245,7 +250,10 @@ def service(state: Reader, name: str, tags: list[str], meta: dict[str, str], nea
 
 
 def node(state: Reader, name: str) -> Found:
-    """Return `[node, services]` for the node `name`; None if it is unknown or not readable."""
+    """Return `[node, services]` for the node `name`.
+
+    The result is None if the node is unknown, or if the request may not read the node.
+    """
     record = find_node(state, name)
     if record is None or not state.access.allows("node", record["Node"], READ):
         return Found(None, 0)

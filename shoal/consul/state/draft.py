@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 class Draft(Reader):
-    """A write's view of the replicated state, including the changes that are not yet committed.
+    """A write's view of the replicated state, including that write's own pending changes.
 
     Args:
         store: The key-value store that holds the state.

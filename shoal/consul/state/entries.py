@@ -126,8 +126,9 @@ def _identified(kind: str, what: Record) -> Record:
 def run(state: Reader, kind: str, what: Record) -> list[Record]:
     """Execute the transaction operation `what` on a node, service or check.
 
-    Return a list with the record that was read or written. The list is empty after a deletion,
-    after a service without an ID or name was skipped, or if the request may not read the record.
+    Return a list with the record that was read or written. The list is empty after a deletion, or
+    if the request may not read the record. Writing a service that has neither an ID nor a name has
+    no effect, and also returns an empty list.
 
     Raises:
         ConsulError: The operation is rejected.

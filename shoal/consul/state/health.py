@@ -48,7 +48,10 @@ def checks(state: Reader, name: str, meta: dict[str, str], near: str) -> Found:
 
 
 def status(state: Reader, wanted: str, meta: dict[str, str], near: str) -> Found:
-    """Return the readable checks with the status `wanted`; "any" matches every status."""
+    """Return the checks with the status `wanted`; "any" matches every status.
+
+    Checks that the request may not read are omitted.
+    """
     shown = [
         tagged(check)
         for check in readable(state, state.records("checks"))

@@ -96,7 +96,7 @@ def has_tags(instance: Record, tags: list[str]) -> bool:
 
 
 def service_index(state: Reader, name: str, *tables: str) -> tuple[int, Watch]:
-    """Return the index of a service's last change, and the store key for blocking queries.
+    """Return the index of a service's last change, and the key that a blocking query watches.
 
     Args:
         state: The request's view of the replicated state.

@@ -48,14 +48,14 @@ def get(state: Reader, key: str) -> Found:
 
 
 def tree(state: Reader, prefix: str) -> Found:
-    """Return the readable KV entries whose keys start with `prefix`, sorted by key."""
+    """Return the KV entries under `prefix` that the request may read, sorted by key."""
     _need_list(state, prefix)
     shown = Shown(_readable(state, prefix), describe)
     return Found(shown, _index_below(state, prefix), (PREFIX_WATCH, prefix))
 
 
 def names(state: Reader, prefix: str, separator: str) -> Found:
-    """Return the readable key names that begin with `prefix`, without duplicates.
+    """Return the names of the keys under `prefix` that the request may read, without duplicates.
 
     Unless `separator` is "", each name is truncated after the first `separator` that follows the
     prefix.
