@@ -61,8 +61,8 @@ class Server:
         client_urls: The URLs at which the server serves clients.
         peer_urls: The peer URLs that the member list shows for the server.
         is_learner: Whether the server was added as a learner and has not been promoted yet.
-        level: The server's feature level, a number that increases with each release that adds a
-            feature that all servers must support.
+        level: The server's feature level. A release increases this number if it adds a feature that
+            works only once all servers support it.
     """
 
     id: int
@@ -136,7 +136,7 @@ class Cluster:
     """The Cluster service of one server.
 
     Args:
-        backend: This server's access to the cluster state.
+        backend: The interface through which this server reads and changes the replicated state.
     """
 
     def __init__(self, backend: Backend) -> None:
@@ -225,8 +225,9 @@ class Cluster:
         """Reconcile the membership periodically, until cancelled.
 
         Servers announce their names, URLs and feature levels through gossip. Each round calls
-        `_publish` to record these attributes in the replicated state. The leader also marks each
-        dead server that an operator has removed as `left`, so that the server stops being a voter.
+        `_publish` to record these attributes in the replicated state. If an operator has removed a
+        dead server, the leader also sets that server's gossip status to `left`, so that the server
+        stops being a voter.
         """
         while True:
             await asyncio.sleep(REMOVAL)

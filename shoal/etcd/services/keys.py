@@ -28,7 +28,7 @@ class Keys:
     """The KV and Lease services of one server.
 
     Args:
-        backend: This server's access to the cluster state.
+        backend: The interface through which this server reads and changes the replicated state.
     """
 
     def __init__(self, backend: Backend) -> None:
@@ -93,8 +93,9 @@ class Keys:
     def _admit(self, name: str, size: int, operations: int) -> str:
         """Reject a request that exceeds this server's limits on size or number of operations.
 
-        Return the method name for the log entry. The name has the prefix `LARGE` if the request
-        exceeds etcd's default limits and all servers support such requests.
+        Return the method name for the log entry. If the request exceeds etcd's default limits and
+        all servers support such requests, the result is `LARGE + name`. Otherwise the result is
+        `name`.
         """
         size = size and size + LOG_OVERHEAD
         if operations > self._limits[0]:

@@ -1,9 +1,9 @@
-"""Reads of many keys, which yield to the event loop so that Raft heartbeats are not delayed.
+"""Serves large range reads in steps, so that they do not block the event loop or Raft heartbeats.
 
 The replica first runs the request with `count_only`, which checks the request and the user's
 permissions. A read in ascending key order then selects its key-value records in pages, all at the
 same revision. A read in any other order selects its records in one step, and so does a read with a
-limit at the current revision. In all cases, the records are encoded in small batches.
+limit at the current revision. The selected records are then encoded in small batches.
 """
 
 from __future__ import annotations
@@ -140,7 +140,7 @@ class _Deferred:
     permissions.
 
     Args:
-        backend: This server's access to the cluster state.
+        backend: The interface through which this server reads and changes the replicated state.
         request: The range request, which must specify a revision if `in_pages` is true.
         in_pages: Whether to select the records in pages instead of in one step.
     """

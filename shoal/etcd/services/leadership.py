@@ -1,4 +1,4 @@
-"""Calls that a server rejects so that the client fails over to another server.
+"""Rejects the calls that this server should not serve, so that clients fail over to another server.
 
 While there is no leader, a call with the metadata `hasleader` is rejected, so that the client
 neither blocks on this server nor watches a stale replica. A learner serves only `Status`,
@@ -28,13 +28,15 @@ _FOR_LEARNERS: Final = ("/Status", "/Snapshot")
 
 
 class LeaderGuard:
-    """Rejects calls that require a leader while there is none, and most calls to a learner.
+    """Rejects calls that require a leader while no leader is known.
+
+    On a learner, the guard also rejects most other calls.
 
     A call requires a leader if it has the metadata `hasleader`. Open streams that require a leader
     are closed after `LEADERLESS` election timeouts without a leader.
 
     Args:
-        backend: This server's access to the cluster state.
+        backend: The interface through which this server reads and changes the replicated state.
     """
 
     def __init__(self, backend: Backend) -> None:
@@ -45,7 +47,7 @@ class LeaderGuard:
         """Wrap a gRPC method so that it rejects calls that this server should not serve.
 
         A call with the metadata `hasleader` is rejected while no leader is known. A learner rejects
-        the calls that etcd does not support on learners.
+        every call except those that the module docstring lists.
         """
         respond, stream, backend = method.respond, method.stream, self._backend
         is_for_learners = method.path.startswith("/grpc.") or method.path.endswith(_FOR_LEARNERS)

@@ -27,7 +27,7 @@ class Maintenance:
     """The Maintenance service of one server.
 
     Args:
-        backend: This server's access to the cluster state.
+        backend: The interface through which this server reads and changes the replicated state.
     """
 
     def __init__(self, backend: Backend) -> None:

@@ -31,7 +31,7 @@ class Recipes:
     """The Lock and Election services of one server.
 
     Args:
-        backend: This server's access to the cluster state.
+        backend: The interface through which this server reads and changes the replicated state.
         watching: The server's watches.
     """
 

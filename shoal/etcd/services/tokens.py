@@ -1,8 +1,8 @@
 """Authenticates callers by a client certificate, or by a token from a password login.
 
-A token is signed with its user's password hash, which only servers know. Every server
-therefore accepts the other servers' tokens, and a token becomes invalid when the password
-changes or the user is deleted.
+A token is signed with its user's password hash, which only servers know. The hash is replicated, so
+every server accepts the other servers' tokens. A token becomes invalid when the password changes or
+the user is deleted.
 
 Source: etcd server/auth/simple_token.go.
 """
@@ -32,8 +32,8 @@ class Tokens:
         users: A function that returns the current etcd users and roles.
         life: A token's lifetime in seconds, measured from its creation or its last renewal.
         clock: Returns the time in seconds, which must be about the same on all servers.
-        renews: Whether each use renews a token. A renewal applies only on the server that received
-            the token.
+        renews: Whether each use renews a token. A renewal applies only on the server at which the
+            token was used.
     """
 
     def __init__(
