@@ -1,4 +1,4 @@
-"""A real ZooKeeper-compatible server for tests, in this process, without a JVM."""
+"""Runs Shoal's ZooKeeper-compatible server inside a test's process; no JVM is needed."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ from shoal.zookeeper.wire.requests import OPEN, REQUEST_SIZE_LIMIT, Acl, Entry
 def encode_tree(nodes: Iterable[tuple[str, Node, Acl]], zxid: int) -> bytes:
     """Serialise znodes and their ACLs as a replica state whose last applied zxid is `zxid`.
 
-    Each znode's stat is preserved exactly.
+    `nodes` must not contain ephemeral znodes. Each znode's stat is preserved exactly.
     """
     empty = Store(evolve(CONFIG, value_size_max=REQUEST_SIZE_LIMIT))
     lists = AccessLists(empty)
@@ -66,7 +66,7 @@ Row: TypeAlias = tuple[str, bytes | None, int, int, int, int, int, Iterable[tupl
 
 
 def load(store: Store, lists: AccessLists, rows: Iterable[Row]) -> int:
-    """Replay an import log entry that Shoal 0.1 wrote; return the number of znodes in it."""
+    """Apply a log entry with which Shoal 0.1 imported znodes; return the number of znodes."""
     operations: list[Operation] = []
     acls: dict[str, tuple[Entry, ...]] = {}
     zxid = store.state.newest + 1

@@ -1,9 +1,9 @@
-"""One server's replica of the znode tree, which runs client requests as log entries are applied.
+"""One server's replica of the znode tree, which is updated by applying Raft log entries.
 
 Requests and snapshots are encoded as follows:
 
     request    the entry type and the request's fields, in msgpack
-    snapshot   length of the header (8 bytes), the header in msgpack, the base class's snapshot
+    snapshot   length of the header (8 bytes), the header in msgpack, `FrontendReplica`'s snapshot
 
 All servers must apply an entry identically, even during a rolling upgrade, and an old log must
 replay with the original results. The replicated state therefore has a format version. The version
@@ -236,7 +236,7 @@ class ZookeeperReplica(FrontendReplica):
             self._forget(session)
 
     def _configure(self, now: int, ensemble: bytes, version: int = 2) -> None:
-        """Upgrade the state format to `version`, and store `ensemble` in `/zookeeper/config`."""
+        """Upgrade the state format to `version`, and store the server list in `CONFIG_NODE`."""
         if version not in range(2, VERSION + 1):
             raise ValueError(version)
         if self.version == 1:
@@ -322,7 +322,7 @@ class ZookeeperReplica(FrontendReplica):
         options: int,
         connected_at: int,
     ) -> list[tuple[int, int, bytes]]:
-        """Run a connection's write requests in order; return each error code, zxid and response."""
+        """Run a connection's writes in order; return `(error code, zxid, response)` for each."""
         if self.has_moved(session, connected_at):
             return [(Code.SESSION_MOVED, self.store.applied_index, b"")] * len(packets)
         quotas, allows_ttl = options & _ENFORCE_QUOTAS != 0, not options & _NO_TTL_NODES

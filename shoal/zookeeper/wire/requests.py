@@ -160,9 +160,9 @@ def read_set_data(request: bytes) -> tuple[str, bytes, int] | None:
 
 
 def read_parts(reader: Reader) -> Iterator[int]:
-    """Yield the opcode of each request in a multi.
+    """Yield the opcode of each operation in a `multi` request.
 
-    The caller must read the request's body from `reader` before fetching the next opcode.
+    The caller must read the operation's body from `reader` before fetching the next opcode.
     """
     while True:
         op, is_last, _ = reader.int(), reader.bool(), reader.int()
