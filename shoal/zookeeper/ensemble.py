@@ -67,8 +67,8 @@ class ZookeeperNode(FrontendNode):
     def is_outnumbered(self, participants: Collection[str]) -> bool:
         """Return whether a majority of the servers in `participants` belongs to another cluster.
 
-        A second cluster can form if servers with empty data directories start while the server that
-        has the imported data is down.
+        After `shoal zookeeper import`, only one server has data. If that server is down when the
+        other servers start, they can form a second cluster.
         """
         elsewhere = [
             known
@@ -79,10 +79,11 @@ class ZookeeperNode(FrontendNode):
         return bool(self.machine.cluster) and 2 * len(elsewhere) > len(participants)
 
     def follow(self, members: dict[str, Member]) -> None:
-        """Configure this node so that, as leader, it makes the participants in `members` voters.
+        """Set the role that this node assigns to each server while this node is the leader.
 
-        `members` holds the `server.N` lines of `zoo.cfg`. Every other server becomes an observer. A
-        live server is removed if it does not support the format version of the replicated state.
+        `members` holds the `server.N` lines of `zoo.cfg`. The participants in `members` become
+        voters, and all remaining servers become observers. A live server is removed if it does not
+        support the format version of the replicated state.
         """
 
         def assign(raft_id: str, name: str) -> Assignment:

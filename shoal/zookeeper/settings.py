@@ -133,8 +133,9 @@ class Settings:
         listens_everywhere: Whether to listen for peers on all addresses (`quorumListenOnAllIPs`).
         quorum_tls: The TLS settings between servers, or None.
         security: The settings for authentication and authorization.
-        snapshot_count: The minimum number of log entries between two snapshots (`snapCount`), or 0
-            for the default.
+        snapshot_count: The usual number of log entries between two snapshots (`snapCount`), or 0
+            for the default. Large entries can cause an earlier snapshot, and a large tree a later
+            one.
         allows_ttl: Whether TTL nodes can be created.
         container_interval, containers_per_minute: The interval between checks for empty containers
             and expired TTL nodes, and the maximum deletions per minute.

@@ -79,7 +79,7 @@ def system_properties(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def parse_int(key: str, text: str) -> int:
-    """Parse a decimal or hexadecimal integer; raise a `ConfigurationError` that names `key`."""
+    """Parse a decimal or hexadecimal integer; if `text` is invalid, the error names `key`."""
     try:
         return int(text, 16 if text.lower().startswith("0x") else 10)
     except ValueError:
@@ -147,8 +147,8 @@ class Values:
     def number(self, key: str, default: int, *, least: int = -1) -> int:
         """Return the setting `key` as an integer, or `default` if the key is absent.
 
-        A value below `least` raises `ConfigurationError`. If -1 is allowed, a value of -1 means
-        "use `default`".
+        A value below `least` raises `ConfigurationError`. If `least` permits -1, that value also
+        gives `default`.
         """
         text = self.text(key)
         value = parse_int(key, text) if text else default

@@ -1,4 +1,4 @@
-"""`shoal zookeeper import`: creates a server's data directory from an Apache ZooKeeper's files.
+"""`shoal zookeeper import`: creates a server's data directory from Apache ZooKeeper's files.
 
 A temporary standalone server writes the tree to its Raft log. Servers that join later copy the log.
 """

@@ -181,7 +181,8 @@ class AccessLists:
         """Replace a node's ACL at a client's request, and return the node's stat.
 
         Raises:
-            ZookeeperError: InvalidACL, NoNode, NoAuth, BadVersion.
+            ZookeeperError: `acl` is invalid, the node does not exist, the client lacks the ADMIN
+                permission, or `version` does not match the ACL's version.
         """
         new = checked(acl, identities, path)
         node = read_node(self._store, path)
@@ -243,8 +244,9 @@ class Permits:
         changes: The requests.
         allows_ttl: Whether nodes with a time to live may be created.
         is_current: False to replay an entry with the rules of state format version 1. Under those
-            rules, system znodes can be deleted. In addition, later requests in the transaction see
-            a new sequential znode's ACL at the path without the sequence number.
+            rules, system znodes can be deleted. In addition, when the transaction creates a
+            sequential znode, its later requests are checked as if the znode's path had no sequence
+            number.
 
     Attributes:
         aversions: For each checked request, the ACL version of the znode that the request targets.
