@@ -1,4 +1,4 @@
-"""A ZooKeeper-compatible server: `shoal zookeeper` in production, `server` in tests.
+"""A ZooKeeper-compatible server. Run `shoal zookeeper` in production; call `server()` in tests.
 
 with shoal.zookeeper.server() as zookeeper:
     client = KazooClient(str(zookeeper))

@@ -35,8 +35,8 @@ class Authentication:
     Attributes:
         identities: The client's `(scheme, ID)` pairs; the list is updated in place.
         size: The number of characters in the schemes and IDs of `identities`.
-        is_sufficient: Whether the client has authenticated with a scheme in `enforce.auth.schemes`,
-            or the server requires no authentication.
+        is_sufficient: True if the client has authenticated with a scheme in `enforce.auth.schemes`,
+            or if the server requires no authentication.
     """
 
     def __init__(self, security: Security, host: str, tls: ssl.SSLObject | None) -> None:

@@ -2,8 +2,8 @@
 
 Reads and writes run without an asyncio task, except for a read that `freshness` delays. Consecutive
 write requests are replicated together, and any later request waits until the local replica has
-applied them. Responses and watch events are buffered, so that output that is ready at the same time
-is sent with one system call, up to about `OUTPUT_SIZE_MAX` bytes.
+applied them. Responses and watch events are buffered, so that one system call can send several of
+them. The buffer is sent early if a response brings its size above `OUTPUT_SIZE_MAX` bytes.
 
 Source: ZooKeeper NIOServerCnxn.java, ZooKeeperServer.java (processConnectRequest, processPacket).
 """
@@ -214,9 +214,10 @@ class Connection(asyncio.Protocol):
     def _take(self, packet: bytes) -> None:
         """Handle one request.
 
-        A request that the local replica can serve gets an immediate response if no earlier request
-        is in progress, the socket is writable, and no write to the same znode is about to be
-        applied. Every other request is queued.
+        A request that the local replica can serve normally gets an immediate response. The request
+        is queued instead if an earlier request is in progress, the socket is not writable, a
+        required authentication is missing, or `freshness` delays the read. All other kinds of
+        requests are queued.
         """
         self.traffic.ask()
         client = self._client

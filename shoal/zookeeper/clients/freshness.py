@@ -76,8 +76,8 @@ class Freshness:
     async def wait_for(self, index: int, session_timeout: int) -> None:
         """Wait up to `DELAY_MAX` seconds for the local replica to apply the log entry `index`.
 
-        If the wait times out, no read waits again until that entry is applied, so that a follower
-        without a leader or with a stalled disk keeps serving reads without delay.
+        After a timeout, the delaying of reads is suspended until that entry is applied. A follower
+        that has no leader or has a stalled disk therefore keeps serving reads immediately.
 
         Args:
             index: The result of `pending_write`, or `last_index`.

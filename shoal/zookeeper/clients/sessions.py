@@ -173,7 +173,10 @@ class Sessions:
         return size if self.copy.version > 1 else min(size, PACKET_SIZE_MAX)
 
     def log_rejection(self, client: Client, kind: str, detail: str) -> None:
-        """Log why a connection is being closed, at most once per `REJECTION_PAUSE` per `kind`."""
+        """Log why a connection is being closed.
+
+        Each `kind` of reason is logged at most once every `REJECTION_PAUSE` seconds.
+        """
         now = self._loop.time()
         if now - self._rejections_logged_at.get(kind, -math.inf) >= REJECTION_PAUSE:
             self._rejections_logged_at[kind] = now
@@ -189,9 +192,9 @@ class Sessions:
     async def wait_for_upgrade(self) -> None:
         """Wait until the replicated state has the latest format version that all servers support.
 
-        The wait lasts at most `UPGRADE_TIMEOUT` seconds, because the upgrade may never happen. Only
-        the leader starts the upgrade, and the leader may not know which version a failed server
-        supports, even if this server knows.
+        The wait lasts at most `UPGRADE_TIMEOUT` seconds, because the upgrade may never happen. For
+        example, this server may know which version a failed server supports, while the leader does
+        not. Only the leader can start the upgrade.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(UPGRADE_TIMEOUT):

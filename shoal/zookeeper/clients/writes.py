@@ -1,11 +1,11 @@
 """Replicates the write requests of one server's clients.
 
 The writes that all connections submit in one event-loop iteration share a log entry, so the cost of
-forwarding and replicating an entry is divided among them. Sharing requires state format version 3,
-and `BATCH_MAX` and `BATCH_SIZE_MAX` limit the size of an entry. A new entry is proposed without
-waiting for earlier entries to commit. A connection submits its next `Write` (a run of consecutive
-write requests) only after its previous `Write` has completed, which keeps the requests of each
-session in order.
+forwarding and replicating an entry is divided among them. Entries are shared only once the
+replicated state has format version 3. `BATCH_MAX` and `BATCH_SIZE_MAX` limit the size of an entry.
+A new entry is proposed without waiting for earlier entries to commit. A connection submits its next
+`Write` (a run of consecutive write requests) only after its previous `Write` has completed, which
+keeps the requests of each session in order.
 """
 
 from __future__ import annotations

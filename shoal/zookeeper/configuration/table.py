@@ -4,7 +4,7 @@ The configuration parser uses this table, and `docs/reference/zookeeper-settings
 same rows. Settings are listed under their `zoo.cfg` names. Where the administrator's guide uses
 another name, both are listed.
 
-Source: ZooKeeper's administrator's guide, QuorumPeerConfig.java, the system properties it reads.
+Source: ZooKeeper's administrator's guide, QuorumPeerConfig.java, ZooKeeper's system properties.
 """
 
 from __future__ import annotations
