@@ -3,16 +3,18 @@
 This module defines the envelope of format version 1; command_forms.py and result_forms.py define
 the fields. A message is one msgpack array that contains the version, the kind number (which
 identifies the class) and the fields. In a command, the proposer's timestamp and the token's
-accessor ID precede the fields. Equal commands encode to the same bytes. Both encoding and decoding
-check types. Decoding also validates policies, roles, tokens and configurations. The values of other
+accessor ID precede the fields. The encoding is deterministic. Both encoding and decoding check
+types. Decoding also validates policies, roles, tokens and configurations. The values of other
 fields are checked later, when the store applies the command.
 
 For invalid bytes, `decode_command` and `decode_result` raise `DecodeError` and no other exception.
 Decoding uses memory in proportion to the input size. A committed log entry must be applied even if
 this release cannot decode the entry. `read_command` therefore returns `Unknown` instead of raising,
-and the store refuses that command. An error message may name a type, a version or a kind number,
-but never quotes a decoded field. The reason is that formatting an arbitrary decoded value could
-fail, or could produce different text on different versions of Python.
+and the store refuses that command.
+
+The message of a `DecodeError` may name a type, a version or a kind number, but never quotes the
+value of a field. Formatting an arbitrary decoded value could fail, or could produce different text
+on different versions of Python.
 
 Kind numbers are never reused, and fields never change position. A new field is appended with a
 default, and a new command gets a new number. The decoder rejects a message that has an unknown kind
@@ -110,8 +112,9 @@ def read_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal:
     """Decode a log entry. An unreadable entry becomes `Unknown`, which the store refuses.
 
     Return (command, `now`, `actor`). If the command's fields cannot be decoded, `now` and `actor`
-    are still returned when possible, so that logical time stays equal on replicas that run
-    different releases. To find out what is wrong with the entry, call `decode_command`.
+    are still returned when possible. A replica that cannot decode the command then advances its
+    logical time like the replicas that can. To find out what is wrong with the entry, call
+    `decode_command`.
     """
     try:
         return decode_command(data, size_max=size_max)

@@ -148,7 +148,7 @@ SESSION_FORM: Final = Form(
 
 
 def record_field(name: str, *, optional: bool = False) -> Field:
-    """Return a `Field` that holds a key's `Record`, or also None if `optional` is true."""
+    """Return a `Field` that holds a key's `Record`. If `optional`, the field may also hold None."""
     none = (NoneType,) if optional else ()
     return Field(name, (tuple, *none), REQUIRED, write_record, read_record)
 

@@ -5,8 +5,8 @@ and results, and by `kvstore.snapshots` for snapshots. This module imports neith
 `kvstore.snapshots`.
 
 A value is encoded as an array of its fields in a fixed order. Trailing fields that have their
-default values are omitted. Omitting them keeps simple commands small, and lets a newer minor
-version append fields while still decoding older messages.
+default values are omitted. Omitting them keeps simple commands small. The decoder fills in the
+defaults, so a new release can append a field and still decode older messages.
 """
 
 from __future__ import annotations
@@ -113,10 +113,10 @@ class Form(Generic[Value]):
     def known(self, fields: tuple[Any, ...]) -> tuple[Any, ...]:
         """Return the decoded `fields` without any trailing fields that a newer release has added.
 
-        The result ends after the last field that this version defines, or before the first value
-        whose type is invalid for its position. The second rule covers a writer that omits trailing
-        default values and then appends a new field. The new field then occupies the position of a
-        known field.
+        Values after the last field that this release defines are removed. The result also ends
+        before the first value whose type is invalid for its position. Such a value occurs if a
+        newer release omits trailing default values and then appends a new field, which takes the
+        position of an omitted field.
         """
         pairs = enumerate(zip(self._fields, fields, strict=False))
         foreign = (at for at, (field, value) in pairs if type(value) not in field.wire_types)

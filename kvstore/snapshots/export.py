@@ -4,11 +4,11 @@ This module defines the parts of the replicated state, their export order and th
 snapshot.py turns the rows into bytes.
 
 A `View` is the store's state as of one applied log index. Creating a view takes microseconds at any
-store size, and its contents stay fixed while writes continue. The view reads each key as of the
-view's revision, using the store's change history. The store does not free the changes that an open
-view needs. Of the sections listed below, "marks" is copied when the view is opened. The sections
-other than "marks", "entries" and "changes" are copy-on-write: before the store modifies a row, the
-store saves the old row for each open view.
+store size, and its contents stay fixed while writes continue. The view's rows are grouped in the
+sections that are listed below. For "entries" and "changes", the view reconstructs the past from the
+store's change history. The store does not free the changes that an open view needs. The "marks"
+section is copied when the view is opened. All other sections are copy-on-write: before the store
+modifies a row, the store saves the old row for each open view.
 
 `View.batches()` yields the state in the following sections. The rows of each section have a
 canonical order, so two replicas at the same index export the same rows. A `sequence` is the
