@@ -1,8 +1,7 @@
 """The implementation of each command: its effect on the store, and the errors that it returns.
 
 - fields: validation of the fields of commands;
-- mistakes: the exceptions raised when a command that is applied without a log index has a field of
-  the wrong type;
+- mistakes: exceptions for fields and arguments of the wrong type;
 - first_time: TTLs that are set before the store has received a timestamp;
 - operations, reading, checks: writes, reads and comparisons;
 - answers: size limits on results;

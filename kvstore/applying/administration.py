@@ -52,8 +52,9 @@ def unknown(_state: State, command: Unknown) -> Refusal:
 def rebase(state: State, _command: Rebase) -> RebaseOk | Refusal:
     """Set the clock offset so that the command's `now` maps to the current logical time.
 
-    Logical time is the proposer's `now` plus this offset. Logical time therefore does not jump when
-    a new leader has a different clock.
+    Logical time is the proposer's `now` plus this offset. A new leader proposes `Rebase` so that
+    logical time does not jump, even if the new leader's clock differs from the previous leader's
+    clock.
     """
     if state.now is None:
         return Malformed("now", "is missing")
@@ -78,7 +79,7 @@ def compact(state: State, command: Compact) -> CompactOk | Refusal:
 
 
 def set_quota(state: State, command: SetQuota) -> Ok | Refusal:
-    """Set a quota on a subtree. Complexity: O(keys in the subtree) for a new quota."""
+    """Set a quota on a key prefix. Complexity: O(keys with the prefix) for a new quota."""
     prefix, limits = command.prefix, (command.max_keys, command.max_bytes)
     refusal = first_refusal(
         text_fault("prefix", prefix, state.config.key_size_max),
@@ -146,8 +147,9 @@ def _set(
 ) -> Ok | Refusal:
     """Store a policy, role or token by calling `write`, or return a refusal.
 
-    The command is refused if `value` has the wrong type, the actor lacks permission, or
-    `Acl.problem` reports a reserved name, a missing policy or role, or a duplicate secret.
+    The command is refused if `value` has the wrong type or the actor lacks permission. The command
+    is also refused if `value` has a reserved name, refers to an unknown policy or role, or has
+    another token's secret (see `Acl.problem`).
     """
     if type(value) is not wanted:
         return Malformed(field, f"must be a {wanted.__name__}")

@@ -1,9 +1,9 @@
 """`Draft`, which tracks a transaction's uncommitted writes so that they can be rolled back.
 
-Operations modify the state in place, so that later operations see their effects, and the draft
-saves each key's original record. A commit records one change for each modified key, and a rollback
-restores every key. Writing in place is cheaper than working on a copy, because most transactions
-succeed.
+Operations modify the state in place, so that later operations see their effects. The draft saves
+the original record of each modified key. A commit records one change for each modified key, and a
+rollback restores every key. Writing in place is cheaper than working on a copy, because most
+transactions succeed.
 """
 
 from __future__ import annotations
@@ -60,7 +60,10 @@ class Draft:
     def update(
         self, old: Record, value: bytes, flags: int, lock_and_ttl: LockAndTtl | None, cause: int
     ) -> Record:
-        """Replace the value, flags, lock and TTL of the key in `old`; return its new record."""
+        """Replace a key's value, flags, lock and TTL, and return the new record.
+
+        `old` is the key's current record.
+        """
         index = self.state.index
         # A key's version increases once per revision, regardless of the number of writes.
         version = old[VERSION] if old[MOD_REVISION] == index else old[VERSION] + 1

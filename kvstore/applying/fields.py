@@ -104,7 +104,7 @@ def number_fault(
 
 
 def written(number: int) -> str:
-    """Format a number as a string, or give only its bit length if that exceeds 128.
+    """Format an integer for a message; an integer of over 128 bits is described by its size.
 
     >>> written(-7), written(10**5000)
     ('-7', 'a number of 16610 bits')

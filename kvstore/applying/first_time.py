@@ -1,4 +1,4 @@
-"""Handling of TTLs that a program sets before it has passed any `now` to the store.
+"""Handling of TTLs that are set before the store has received its first timestamp (`now`).
 
 A new store's logical time is 0, so a TTL that is set before the first `now` starts at time 0. That
 is correct for a test whose virtual clock starts at 0. With a real clock, the first `Tick` would

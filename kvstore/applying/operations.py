@@ -1,11 +1,11 @@
-"""The commands that write keys, which can run alone or in a transaction.
+"""The operations that write keys. Each operation can run alone or in a transaction.
 
 Each operation is a function that takes a writer and a command. The function either makes its change
 and returns a result, or changes nothing and returns a refusal. The writer is the `State`, or a
 `Draft` in a transaction.
 
-Source: Consul agent/consul/state/kvs.go (writes that change nothing, locks, compare-and-set),
-etcd server/etcdserver/txn (keeping the value), ZooKeeper DataTree (versions, sequential names).
+Source: Consul agent/consul/state/kvs.go (writes that change nothing, locks, compare-and-set), etcd
+server/etcdserver/txn (`ignore_value`), ZooKeeper DataTree (versions, sequential names).
 """
 
 from __future__ import annotations
@@ -320,9 +320,10 @@ def _write(
     *,
     force: bool = False,
 ) -> tuple[Record, int | None] | Refusal:
-    """Write a key, and return (record, expiry time in milliseconds or None if there is no TTL).
+    """Write a key, and return the key's record and expiry time.
 
-    If the write would exceed a quota or the limit on keys per session, return a refusal instead.
+    The expiry time is in milliseconds, and is None if the key has no TTL. If the write would exceed
+    a quota or the limit on keys per session, return a refusal instead.
     """
     before = None if old is None else old[LOCK_AND_TTL]
     changed = (
@@ -356,7 +357,7 @@ def _mismatch(writer: Writer, command: Put | Delete, old: Record | None) -> Refu
 def _rebound(
     state: State, lock_and_ttl: LockAndTtl | None, owner: str | Keep | None, ttl: int | Keep | None
 ) -> LockAndTtl | Refusal | None:
-    """Return a key's lock and TTL metadata with a new owner session and TTL (in milliseconds).
+    """Return a copy of `lock_and_ttl` with a new owner session and a new TTL (in milliseconds).
 
     For `owner` and `ttl`, `KEEP` leaves the current value and None removes it. Return a refusal if
     `ttl` is invalid or `owner` is not a live session.

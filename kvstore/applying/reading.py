@@ -3,7 +3,8 @@
 Each read is a function that changes nothing. Its arguments are the store's `State` (or a `Draft` in
 a transaction) and the command. If the actor may not read a key, `Get` is refused, whereas `Range`,
 `Count` and `Keys` omit the key. The result's `filtered` flag reports that keys were omitted, but is
-always false for the anonymous token.
+always false for the anonymous token. If `Config.list_needs_right` is set, these three commands are
+refused unless the actor has the `list` permission on the range.
 
 Source: etcd server/mvcc (order of filters, sorting and limit; counts), Consul
 agent/consul/kvs_endpoint.go (grouping, filtering).
@@ -313,7 +314,7 @@ def _since_fault(state: State, command: Range) -> Refusal | None:
 
 
 def _readable(state: State, bounds: Bounds) -> Filter | Refusal:
-    """Return the authorizer that filters out the keys in `bounds` that the actor may not read.
+    """Return the actor's authorizer, which is used to filter out the unreadable keys in `bounds`.
 
     Return None if no filtering is needed, and a refusal if the whole read is denied.
     """

@@ -1,13 +1,13 @@
 """The session commands, and the expiry of sessions and keys.
 
-When a session ends, the keys that it owns are deleted, and the keys that it has locked are released
-or deleted, as the session's `on_end` option specifies. These changes are made in key order and as
-one revision. The session's lock delay then starts: until the delay has passed, no session can
-acquire the locks that the ended session held. The same rules apply whether the session is closed,
-invalidated or expired.
+When a session ends, the keys that the session owns are deleted. The session's `on_end` option
+determines whether the keys that the session has locked are released or deleted. These changes are
+made in key order and as one revision. The session's lock delay then starts: until the delay has
+passed, no session can acquire the locks that the ended session held. The same rules apply whether
+the session is closed, invalidated or expired.
 
 Source: Consul agent/consul/state/session.go (invalidation), agent/consul/session_ttl.go; etcd
-server/lease/lessor.go (bounded sweeps).
+server/lease/lessor.go (limiting the number of expirations per pass).
 """
 
 from __future__ import annotations

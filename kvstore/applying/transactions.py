@@ -1,4 +1,4 @@
-"""Transactions: checks that choose a branch, then operations that apply atomically.
+"""Transactions, which evaluate conditions to choose a branch, and apply that branch atomically.
 
 The branches of a transaction and of all its nested transactions are chosen first, against the state
 before the transaction (as in etcd). Each operation then sees the effects of earlier operations.
@@ -120,8 +120,9 @@ class _Run:
     def plan(self, command: Txn, path: Path) -> _Plan:
         """Evaluate the `when` checks to choose the branch of a transaction and of each nested one.
 
-        Return the name of the chosen branch ("then" or "otherwise") and the branch's operations, in
-        which each nested transaction is replaced by its own (name, operations) pair.
+        Return the name of the chosen branch ("then" or "otherwise") and a list of the branch's
+        operations. In that list, each nested transaction is replaced by its own (name, operations)
+        pair.
         """
         branch, chosen = "then", command.then
         if command.when:
@@ -171,8 +172,9 @@ def _shape_fault(state: State, command: Txn) -> Refusal:
     """Return the refusal for a transaction that is malformed, too large or nested too deeply.
 
     Nested transactions are checked breadth-first, and the check stops at the configured limits.
-    Without this bound, a transaction that contains the same nested object several times at each
-    level would take little memory but exponential time to visit.
+    Stopping early matters because a transaction can refer to the same nested transaction several
+    times at each level. Such a transaction uses little memory, but a full traversal takes
+    exponential time.
     """
     config = state.config
     limit, levels = config.operations_max, config.depth_max
@@ -234,7 +236,8 @@ def _room_left(command: Txn, room: int, levels: int) -> int:
 def _look_into(path: Path, command: Txn, errors: list[TxnError]) -> Iterator[tuple[Path, Txn]]:
     """Yield the transactions that are nested directly in `command`, each with its path.
 
-    For each check or operation of an invalid type, append a `TxnError` to `errors`.
+    A path is a position within the outermost transaction, such as `("then", 2)`. For each check or
+    operation of an invalid type, append a `TxnError` to `errors`.
     """
     for place, condition in enumerate(command.when):
         if type(condition) is not Check:
