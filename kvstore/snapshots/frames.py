@@ -6,9 +6,9 @@ This module defines the outer layout, and treats payloads as opaque:
     magic    8 bytes, the last of which is the major version
     frame    tag (1 byte), flags (1), length (4, big-endian), payload, checksum (4, big-endian)
 
-A frame's checksum is the CRC-32 of the magic and of the tag, flags, length and payload of every
-frame up to and including that frame. A frame that is moved within the stream therefore fails its
-checksum. The footer's payload begins with the SHA-256 of all bytes before the footer's frame. A
+A frame's checksum is the CRC-32 of the whole stream up to the end of that frame's payload,
+excluding the checksums of earlier frames. A frame that is moved within the stream therefore fails
+its checksum. The footer's payload begins with the SHA-256 of all bytes before the footer's frame. A
 reader does not need to seek or to know the total length.
 
 A payload larger than `FRAME_SIZE_MAX` continues in further frames with the same tag, so a corrupt
@@ -151,8 +151,8 @@ class FrameReader:
         """Check that the stream is complete.
 
         Raises:
-            DecodeError: The footer is missing (the error's `reason` is `truncated`), or an earlier
-                call to `feed` failed, in which case the error from `feed` is raised again.
+            DecodeError: The footer is missing; the error's `reason` is `truncated`. If an earlier
+                call to `feed` failed, that call's error is raised again instead.
         """
         if self._failed is not None:
             raise self._failed

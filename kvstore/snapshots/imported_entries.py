@@ -1,6 +1,6 @@
 """Validates a snapshot's "entries" rows in bulk, because these rows dominate the restore time.
 
-Rows are checked column by column, so each check is one call to a built-in function for a whole
+Rows are checked column by column, so most checks take one call to a built-in function for a whole
 batch of rows, instead of one Python comparison per row. The checks are the same as in
 `imported_rows.read_record`, plus a check of the key order.
 """
@@ -39,10 +39,11 @@ class Entries:
     The class also collects the data that is needed to validate the other sections.
 
     Args:
-        directories: The directory index, which assigns a directory number to each record.
+        directories: The index of the keys' directories, which assigns a number to each directory.
+            Each record stores its directory's number.
         revision_max: The newest revision of the store.
-        end: The total number of changes ever made to the store; every change has a lower sequence
-            number.
+        end: The total number of changes ever made to the store. Every sequence number must be less
+            than `end`.
         floor: The oldest revision that can be read.
         first: The sequence number of the first change with a revision greater than `floor`.
 

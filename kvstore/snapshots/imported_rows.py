@@ -73,8 +73,8 @@ def read_record(row: Any, number: Callable[[str], int], revision_max: int, end: 
         row: The row.
         number: A function that returns the directory number for a key.
         revision_max: The revision of the store's last change.
-        end: The total number of changes ever made to the store; every change has a lower sequence
-            number.
+        end: The total number of changes ever made to the store. Every sequence number must be less
+            than `end`.
     """
     if type(row) is not tuple or len(row) != 8:
         raise ImportRefused("an entry is not a tuple of eight")
@@ -140,8 +140,8 @@ def read_change(  # noqa: C901 (numbers are checked inline, because the history 
         row: The row.
         number: A function that returns the directory number for a key.
         revision_max: The revision of the store's last change.
-        end: The total number of changes ever made to the store; every change has a lower sequence
-            number.
+        end: The total number of changes ever made to the store. Every sequence number must be less
+            than `end`.
         records: The imported records by key. If the change's new record equals one of these
             records, the change shares that record object instead of holding a copy.
     """

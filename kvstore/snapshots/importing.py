@@ -408,8 +408,8 @@ class Continuation(_Import):
                 skip that check.
 
         Raises:
-            ImportRefused: Rows are missing, or contradict each other or the base state, or the
-                digest does not match.
+            ImportRefused: Rows are missing, the rows contradict each other or the base state, or
+                the digest does not match.
         """
         self._check_unfinished()
         self._is_finished = True

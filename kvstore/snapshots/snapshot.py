@@ -21,8 +21,9 @@ resulting digest (a hash of the whole state) would equal the digest of the store
 snapshot. If the digests differ, the snapshot is rejected and the existing store is left unchanged.
 `SnapshotReader` lists the cases in which this check is skipped.
 
-You can write a full snapshot while the store continues to change, or an incremental snapshot with
-only the changes that another store lacks. Both kinds of snapshot are read in pieces of any size:
+A full snapshot contains the whole state, and an incremental snapshot omits the keys and changes
+that the receiving store already has. Both kinds of snapshot can be written while the store
+continues to change, and can be read in pieces of any size:
 
 >>> from kvstore import Put, SnapshotReader, SnapshotWriter, Store
 >>> store = Store()
@@ -44,10 +45,10 @@ only the changes that another store lacks. Both kinds of snapshot are read in pi
 
 Format evolution: a later minor version may add names to the header and footer, fields at the end of
 rows, and sections whose tag marks them as optional. This reader ignores unknown additions, so such
-additions must not affect a store's results. An addition that an older reader cannot safely ignore
-requires a new `Config.feature_level`. A reader rejects a snapshot whose feature level is higher
-than the reader supports, with an error that names the level. A new major version has a different
-magic number. Minor version 1 added the digest.
+additions must not affect the result of any command. An addition that an older reader cannot safely
+ignore requires a new `Config.feature_level`. A reader rejects a snapshot whose feature level is
+higher than the reader supports, with an error that names the level. A new major version has a
+different magic number. Minor version 1 added the digest.
 """
 
 from __future__ import annotations
@@ -280,8 +281,9 @@ class SnapshotReader(Generic[Restored]):
 
     Raises:
         DecodeError: The bytes are corrupt or are not a snapshot, or the snapshot cannot be
-            imported. For example, an incremental snapshot does not continue from the store's state.
-            After the first such error, every call to `feed` or `finish` raises it again.
+            imported. For example, the import fails if an incremental snapshot does not continue
+            from the store's current state. After the first such error, every call to `feed` or
+            `finish` raises it again.
     """
 
     def __init__(
