@@ -13,8 +13,8 @@ The numbers in parentheses are field sizes in bytes.
   element (4), that key's size (4) and the child's page number (8). The keys follow the elements.
 
 All numbers are little-endian. A bucket is a leaf element whose value contains the bucket's root
-page number and a sequence number. A small bucket may store its root page inline, after the sequence
-number; the root page number is then 0.
+page number and a sequence number. A small bucket may instead store its only page inside that value,
+after the sequence number. The root page number of such an inline bucket is 0.
 
 Source: go.etcd.io/bbolt page.go, db.go, bucket.go.
 """

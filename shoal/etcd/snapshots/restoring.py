@@ -1,10 +1,12 @@
 """`shoal etcd restore`: initialises a new cluster's state from another cluster's snapshot.
 
-The command writes the snapshot's state to a staging file in the data directory. Run the command for
-every server, because only a leader that has a staging file replicates the state to the other
-servers. A server with a staging file does not serve clients until the state has been replicated.
-If the cluster accepts writes without having imported the state, such a server keeps its staging
-file and refuses to start.
+The command writes the snapshot's state to a staging file in the data directory. When the cluster
+starts, the leader replicates the state from its own staging file to the other servers. Any server
+may become the leader, so run the command for every server.
+
+A server with a staging file does not serve clients until the state has been replicated. A leader
+without a staging file starts with an empty store. If that leader accepts a write, each server with
+a staging file keeps the file and refuses to start.
 """
 
 from __future__ import annotations
@@ -53,7 +55,7 @@ _NOT_IMPORTING: Final = (
 
 
 def refuse_foreign(directory: Path) -> None:
-    """Refuse to start if `directory` belongs to upstream etcd, whose data would be ignored.
+    """Reject a data directory that upstream etcd wrote, because Shoal would ignore its data.
 
     Raises:
         CannotStart: The directory contains upstream etcd's data.
@@ -71,8 +73,8 @@ def prepare(snapshot: Path, directory: Path, *, bump_revision: int = 0) -> str:
 
     Return a summary for the user, which contains the number of keys and the revision.
 
-    Clients may still hold lease IDs that the old cluster generated after the snapshot was saved, so
-    the restored cluster does not generate those IDs again. As with `etcdutl snapshot restore`, the
+    The restored cluster avoids the lease IDs that the old cluster generated after the snapshot was
+    saved, because clients may still hold those IDs. As with `etcdutl snapshot restore`, the
     revision numbers stay unchanged by default.
 
     Args:
@@ -159,18 +161,18 @@ def _is_new(backend: Backend) -> bool:
     """Return whether the cluster still has its initial, empty state.
 
     Revision 1 does not prove that the state is new, because a restored snapshot without keys can
-    also have revision 1. A state that `prepare` has staged has an applied index of at least
-    `MARGIN`.
+    also have revision 1. The applied index distinguishes the two cases: `prepare` raises the
+    applied index of a restored state to at least `MARGIN`.
     """
     return backend.etcd.revision == 1 and backend.etcd.store.applied_index < MARGIN
 
 
 def _has_imported(etcd: Etcd, exported: bytes) -> bool:
-    """Return whether a cluster that is no longer new began with an import, not with a write.
+    """Return whether the cluster's first change was an import rather than a client's write.
 
-    The import of a staging file from Shoal 0.1 leaves the applied index below `MARGIN`. To
-    recognise such an import, this function compares the keys in `exported` with the cluster's keys
-    at the same revision.
+    An applied index of at least `MARGIN` indicates an import. However, importing a staging file
+    that Shoal 0.1 wrote leaves the applied index below `MARGIN`. To recognise such an import, this
+    function compares the keys in `exported` with the cluster's keys at the same revision.
     """
     if etcd.store.applied_index >= MARGIN:
         return True

@@ -28,9 +28,10 @@ _SEQUENCE, _OWNER = 7, 3
 
 
 def write_database(state: State, file: BinaryIO) -> Iterator[None]:
-    """Write `state` to `file` as an etcd database, one step per iteration of this generator.
+    """Write `state` to `file` as an etcd database, in small steps.
 
-    The file contains the state as of the first step. The caller may modify `state` between steps.
+    Each iteration of this generator performs one step. The file contains the state as of the first
+    step. The caller may modify `state` between steps.
 
     Args:
         state: The keys, leases, users and roles to write.

@@ -2,7 +2,8 @@
 
 This module records membership requests in the replicated state, but does not change the Raft
 configuration. The actual list of servers comes from gossip and from the Raft configuration. Each
-server's name and URLs come from gossip, and are also recorded here for when the server is down.
+server's name and URLs come from gossip, and are also recorded here so that they remain available
+while the server is down.
 """
 
 from __future__ import annotations
@@ -64,7 +65,7 @@ def _enter(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _publish(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Record a server's name, URLs and feature level, for use while the server is down."""
+    """Record a server's `Attributes`, such as its name and URLs, for use while it is down."""
     attributes = Attributes(message.name, message.clientURLs, message.peerURLs, message.level)
     state.attributes[message.ID] = attributes
     return state.etcd.revision, None
@@ -89,7 +90,7 @@ def _promote(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _hold(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Undo a promotion: mark a server as a learner again, if it did not become a voter in time."""
+    """Undo a promotion that has timed out, by marking the server as a learner again."""
     if message.ID in state.peer_urls:
         state.learners.add(message.ID)
     return state.etcd.revision, None
@@ -122,7 +123,7 @@ def _alarm(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _downgrade(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Validate, record or cancel a downgrade target version; the version has no other effect."""
+    """Validate, enable or cancel a downgrade; enabling only records the target version."""
     if message.action == _CANCEL:
         if not state.downgrade:
             raise refused("no inflight downgrade job")

@@ -119,7 +119,7 @@ def _lease_leases(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG
 
 
 def _unlimited(operate: Operation) -> Operation:
-    """Wrap an operation so that etcd's default request size and operation limits do not apply."""
+    """Wrap `operate` to lift etcd's default limits on request size and transaction length."""
 
     def unlimited(state: State, message: Any, now: int) -> Outcome:
         etcd = state.etcd

@@ -26,7 +26,8 @@ class Permission:
     Attributes:
         kind: `READ`, `WRITE` or `READ_AND_WRITE`.
         key: The first key.
-        range_end: The exclusive end; empty for a single key, a single NUL byte for no upper bound.
+        range_end: The exclusive end of the range. An empty value means only `key`, and `NO_END`
+            means that the range has no upper bound.
     """
 
     kind: int

@@ -1,7 +1,7 @@
 """Encodes keys and values for etcd's messages, and caches the bytes for repeated reads.
 
-The cache helps because a Kubernetes API server reads the same pages of a large list repeatedly, and
-reads each key before writing it.
+The cache helps clients that read the same keys repeatedly, such as a Kubernetes API server that
+pages through a large list.
 """
 
 from __future__ import annotations

@@ -84,7 +84,10 @@ def lease_revoke(state: State, user: str, message: Any) -> None:
 
 
 def lease_time_to_live(state: State, user: str, message: Any) -> None:
-    """Require an authenticated user, and read permission on the lease's keys if `keys` is set."""
+    """Require an authenticated user.
+
+    If the request sets `keys`, read permission on the lease's keys is required too.
+    """
     known(state, user, message)
     if message.keys:
         _lease(state, user, message.ID, READ)
