@@ -2,11 +2,12 @@
 
 Two replicas that have different digests at the same applied log index have diverged.
 
-The digest is the sum, modulo 2**64, of the hashes of the header and of each row that `View`
-exports, except for the rows of the "directories" and "changes" sections. The order of rows does not
-matter, so the sum for the entries can be updated incrementally from each change. Although the
-digest excludes the change history, the digest includes the header fields that specify how much
-history is retained.
+`kvstore.snapshots.export.View` exports the state as a header and several sections of rows. The
+digest is the sum, modulo 2**64, of the hashes of the header and of each row. The "directories" and
+"changes" sections are excluded. The order of rows does not matter, so the part of the sum that
+covers the key-value entries can be updated incrementally after each change. Although the digest
+excludes the change history, the digest includes the header fields that specify how much history is
+retained.
 """
 
 from __future__ import annotations
@@ -90,7 +91,7 @@ class EntriesDigest:
 
     @property
     def is_tracking(self) -> bool:
-        """Whether the sum has been computed, so that `value` only has to add newer changes."""
+        """Whether the sum has been computed. If so, `value` only has to add newer changes."""
         return self._sequence is not None
 
     def start(self, value: int, sequence: int) -> None:

@@ -1,11 +1,11 @@
-"""The prefix index: the revision of the last change below each directory.
+"""Tracks the revision of the last change below each directory.
 
 A directory is the part of a key up to and including a separator. A directory's index, like Consul's
 index for blocking queries, is the revision of the last change to any key below the directory. Every
 change to a key, including a deletion, updates the index of all the key's ancestor directories. The
 index of a directory never decreases. While the directory has keys, only a change below the
-directory increases the index. The root, "", is not stored; `Tree.visible_revision` computes the
-root's index.
+directory increases the index. Compaction can also increase the index of an empty directory; see
+`Tree.index_below`. The root, "", is not stored; `Tree.visible_revision` computes the root's index.
 
 Each directory has a number, and each record stores its directory's number. A write can therefore
 update the indexes of all ancestor directories without slicing or hashing strings. Directory numbers
@@ -66,9 +66,9 @@ class Directories:
         revisions: The revision of the last change below each directory, by number.
         parents: The directory number of each directory's parent, or `NO_DIRECTORY` for a top-level
             directory.
-        saved: For each open view, the original revisions of the directories that have changed since
-            the view was opened. While a view is open, code that assigns to `revisions` directly,
-            instead of calling `touch`, must call `save` first.
+        saved: For each open view (see `freeze`), the original revisions of the directories that
+            have changed since the view was opened. While a view is open, code that assigns to
+            `revisions` directly, instead of calling `touch`, must call `save` first.
     """
 
     def __init__(self, separator: str) -> None:

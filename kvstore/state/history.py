@@ -1,9 +1,9 @@
 """The history: an ordered list of all changes that have not been compacted.
 
-This one list serves reads at past revisions, watches, `changes_since`, the previous values in
-events, and open snapshot views. A key's record contains the sequence number of the change that
-wrote the record, and each change contains the key's previous record. A key's history is therefore
-found by following these references back from the key's current record.
+Watches, `changes_since`, open snapshot views and reads at past revisions all use this one list. The
+list also provides the previous values in events. A key's record contains the sequence number of the
+change that wrote the record, and each change contains the key's previous record. A key's history is
+therefore found by following these references back from the key's current record.
 
 The floor is the oldest revision that can be read. The floor is part of the replicated state, and
 rises when the history exceeds its configured size or age, or when a `Compact` command is applied.
@@ -124,8 +124,9 @@ class History:
             revision: The revision at which to read the key.
 
         Returns:
-            The key's record at that revision and -1, if the key existed then. Otherwise None and
-            the sequence number of the deletion, which is -1 if the history lacks the deletion.
+            `(record, -1)` if the key existed at `revision`, and otherwise `(None, deletion)`.
+            `deletion` is the sequence number of the key's last deletion up to `revision`, or -1 if
+            the history contains no such deletion.
 
         Complexity: O(changes of the key since `revision`).
         """
@@ -165,7 +166,7 @@ class History:
         return self.floor_sequence - before
 
     def forget_excess(self) -> None:
-        """Discard the oldest changes if their count exceeds the limit by `_slack()` or more.
+        """Discard the oldest changes if the history exceeds its size limit by `_slack()` or more.
 
         All changes of one revision are kept or discarded together.
         """
@@ -212,7 +213,7 @@ class History:
         return self.floor_sequence
 
     def unpin(self, pin: int) -> None:
-        """Undo the call to `pin` that returned `pin`, so that the retained changes can be freed."""
+        """Undo an earlier `pin()` call, given that call's result, so that changes can be freed."""
         self.pins.remove(pin)
         self.schedule_trim()
 
