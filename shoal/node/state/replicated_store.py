@@ -1,12 +1,13 @@
 """The key-value store as a `raft.statemachine` application, with the sans-I/O interface of `Raft`.
 
-`ReplicatedStateMachine` emits tasks (apply entries, run a query, take or restore a snapshot) in
-order, matches results to requests and compacts the log. This module runs the state machine's tasks
-on the `Replica`, and converts the outcomes to wire protocol responses. It also adds watches and
-expiry, which are specific to the store. The module uses no sockets, disk or clock, so
-`raft.testing` can run it like a plain `Raft`. `SendMessage`, `Persist` and Raft's events are passed
-to the driver. `EntriesCommitted` and `SnapshotInstalled` are passed to the driver only after the
-replica has applied the entries or restored the snapshot.
+`ReplicatedStateMachine` emits an ordered sequence of tasks: apply entries, run a query, take a
+snapshot or restore a snapshot. That class also matches results to requests and compacts the log.
+This module runs the state machine's tasks on the `Replica`, and converts the outcomes to wire
+protocol responses. The module also adds watches and expiry, which are specific to the store. The
+module uses no sockets, disk or clock, so `raft.testing` can run it like a plain `Raft`.
+`SendMessage`, `Persist` and Raft's events are passed to the driver, which is the code that calls
+`poll` and performs the I/O. `EntriesCommitted` and `SnapshotInstalled` are passed to the driver
+only after the replica has applied the entries or restored the snapshot.
 """
 
 from __future__ import annotations
@@ -80,17 +81,18 @@ class ReplicatedStore:
             commands.
 
     Attributes:
-        machine: The replicated state machine. The `context` value that this class attaches to a
-            write is the request number. The `context` of a query is a list of (request number,
-            command) pairs.
+        machine: The replicated state machine. The `context` value of a write is the request number
+            that `execute` returned. The `context` of a query is a list of (request number, command)
+            pairs.
         raft: The server's `Raft`. Use it only to read state, and pass inputs to this class's
             methods.
         replica: The replicated state. Callers may read it, but must not modify it.
         watches: The watches of this server's replica. The watches have separate timers that
             `next_timeout` does not include, so a driver that offers watches must handle those
             timers.
-        has_advanced: Set to True when entries are applied or a snapshot is restored, so that a
-            watch may be ready. The driver resets the value when it checks the watches.
+        has_advanced: Set to True when entries are applied or a snapshot is restored, because the
+            watches may then have new events. The driver resets the value when it checks the
+            watches.
     """
 
     def __init__(
@@ -158,7 +160,7 @@ class ReplicatedStore:
         return self._outputs.popleft()
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` is due, or None."""
+        """Return the time at which to call `handle_timeout`, or None if no timer is pending."""
         # The state machine's own timers are for requests such as `submit`, which are not used here.
         due, own = self.raft.next_timeout(), self._expiry.due
         if self._snapshots.is_writing and (snapshot := self._snapshots.due) is not None:
@@ -233,16 +235,17 @@ class ReplicatedStore:
         self._upkeep()
 
     def step_down(self, now: float) -> None:
-        """Step down as leader, and ask the most up-to-date follower to start an election."""
+        """Step down as leader, and ask a follower to take over; see `Raft.step_down`."""
         self.machine.step_down(now)
         self._upkeep()
 
     # --- inputs from clients
 
     def execute(self, request: bytes, now: float) -> int:
-        """Propose a Raft client session's request, which is executed only once even if resent.
+        """Propose a request from a Raft client session.
 
-        A server that is not the leader responds with `Retry`.
+        The request is executed at most once, even if the client resends it. A server that is not
+        the leader responds with `Retry`.
 
         Args:
             request: The request, as `raft.sessions` encodes it. A malformed request gets an error
@@ -308,7 +311,7 @@ class ReplicatedStore:
     # --- outputs
 
     def _handle(self, output: Any) -> None:
-        """Run a task of the state machine, or convert an event for the driver."""
+        """Handle a state machine output: run a task, report a failed request or queue an event."""
         kind = type(output)
         if kind is SnapshotInstalled:
             self._outputs.append(output)
