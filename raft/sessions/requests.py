@@ -1,6 +1,7 @@
 """The session requests that clients propose as log entries, and their encoding.
 
-`raft.sessions.client` creates the requests, and `raft.sessions.table` applies them.
+`raft.sessions.client` creates the `Command` requests; the application creates `Register` and
+`Close` itself. `raft.sessions.table` applies all three.
 
 Any change to the encoding needs a new format version, because a request in the log must mean the
 same to every replica. A replica treats a request with an unknown version as malformed, so clients
@@ -148,7 +149,7 @@ def decode_request(data: bytes) -> Request:
 
 
 def read_request(data: bytes) -> CommandFields | Register | Close:
-    """Decode a request, but return a command as a tuple, which is faster than a `Command`.
+    """Like `decode_request`, but for speed return the fields of a `Command` as a plain tuple.
 
     Raises:
         ValueError: `data` is malformed, has an unsupported version, or has extra elements.

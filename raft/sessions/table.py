@@ -327,7 +327,7 @@ class Sessions:
 
 
 def _unreported(execute: Execute) -> ValueError:
-    """Return the error for a call between `Sessions.apply` and `Sessions.executed`."""
+    """Return the error to raise when the caller has not called `executed` for `execute`."""
     return ValueError(
         f"the result of command {execute.serial} of session {execute.session} has not been "
         "reported: call `executed` first"

@@ -2,7 +2,7 @@
 
     entry      kind (1 byte), followed by
                REQUEST     the proposer's time in milliseconds (8 bytes, big-endian) and a request
-                           of `raft.sessions`; a `Register` request may carry a nonce as its time
+                           of `raft.sessions`; for `Register`, the time field may hold a nonce
                INTERNAL    a command that the leader proposed without a session
                MEMBERSHIP  a request to the leader to add or remove a server
     snapshot   version (1 byte), index (7 bytes), size of the session table (8 bytes), the session
@@ -75,7 +75,7 @@ def split_header(chunks: Iterator[bytes]) -> tuple[bytes, bytes]:
 
 
 class SessionState:
-    """A replica's applied index and session table, which detect duplicate commands.
+    """A replica's applied index, and the session table that detects duplicate commands.
 
     Classes that apply log entries derive from this class, and call `begin` to find out whether the
     application must execute an entry.

@@ -2,14 +2,14 @@
 
 A replicated object's log entry is queued for the object's thread, which executes the entry. The
 entry also passes through the Raft session table to the key-value store, which rejects the entry as
-an unknown command. Shoal 0.1, which has no objects, does the same, so the store and the session
-table are identical in both releases.
+an unknown command. Shoal 0.1 has no objects, and rejects the entry in the same way. The store and
+the session table therefore stay identical on servers that run different releases.
 
 A snapshot without objects uses format version 0. A snapshot with objects uses the following format,
 which Shoal 0.1 rejects:
 
     version (1 byte with the value 1), number of objects (8 bytes)
-    for each object: its name, its header and its state, each after its size (8 bytes)
+    for each object: its name, its header and its state, each preceded by its size (8 bytes)
     a snapshot of version 0
 """
 

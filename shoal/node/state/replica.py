@@ -106,8 +106,7 @@ class Replica(SessionState):
     def apply(self, index: int, payload: bytes) -> Answer | None:
         """Apply an entry and return the client's response, or None for an internal entry.
 
-        A malformed entry gets the same error response on every replica, so no entry can crash a
-        replica.
+        A malformed entry does not raise an exception, and has the same outcome on every replica.
         """
         outcome = self.begin(index, payload)
         if isinstance(outcome, Execute):
@@ -171,7 +170,8 @@ class Replica(SessionState):
         """Replace the state with a snapshot that `snapshot` returned.
 
         Raises:
-            CannotRestore: `data` is not a snapshot, or was written by a later version.
+            CannotRestore: `data` is not a snapshot, or has a format that only a later release can
+                read.
         """
         if data[:1] != bytes([VERSION]):
             found = f"of version {data[0]}" if data else "empty"
@@ -188,11 +188,12 @@ class Replica(SessionState):
             raise CannotRestore(f"the store's snapshot cannot be read: {error}") from error
 
     def skip_to(self, index: int) -> None:
-        """Set the applied index to `index`, which must exceed all revisions of the lost cluster.
+        """Advance the applied index to `index`, when a lost cluster is recovered from one server.
 
-        This method is called once, on the only server of a recovered cluster, before that server
-        takes a snapshot. The store's change history and the Raft client sessions are discarded,
-        because the history and the sessions may lack writes that the lost cluster had committed.
+        `index` must exceed every revision that the lost cluster issued. This method is called once,
+        before the recovered server takes a snapshot. The store's change history and the Raft client
+        sessions are discarded, because the history and the sessions may lack writes that the lost
+        cluster had committed.
         """
         self.store.skip_to(index)
         self.sessions = Sessions()
