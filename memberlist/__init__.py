@@ -3,7 +3,7 @@
 The state machine, `Memberlist`, follows this contract:
 
 1. *Inputs* change state and take `now` as their last positional argument. Most inputs return None
-   or a handle, such as a join's number. Read-only methods and properties have no side effects.
+   or a handle, such as the ID of a join. Read-only methods and properties have no side effects.
    `poll` removes and returns one output.
 2. After every input, or a batch of inputs, call `poll` until it returns None. Polling late delays
    outputs but never loses them.
@@ -14,8 +14,9 @@ The state machine, `Memberlist`, follows this contract:
 5. The same arguments, random seed and inputs give the same outputs, byte for byte. With encryption,
    this rule requires a deterministic `entropy` function, which supplies the nonces.
 6. The driver (the calling code that does the I/O) executes the *effects*, which may fail:
-   `SendDatagram`, `OpenStream`, `SendStream` and `CloseStream`. A member without an address uses
-   only the effect `SendMessage`. An output that is not an effect is an *event* for the application.
+   `SendDatagram`, `OpenStream`, `SendStream` and `CloseStream`. A member that is addressed by name
+   (`address=None`) uses only the effect `SendMessage`. An output that is not an effect is an
+   *event* for the application.
 7. Input from a peer never raises an exception. Invalid input is dropped and reported in an event.
 8. An invalid call raises an exception before any state has changed.
 9. `Config` limits the queues of broadcasts, pings and streams. The queue of outputs has no limit.

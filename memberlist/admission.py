@@ -76,7 +76,10 @@ class Admission:
         return None if self._accept(node) else "not-accepted"
 
     def merge_refusal(self, state: PushPull, news: list[Node]) -> str | None:
-        """Return why a push/pull is rejected, or None; `news` holds its new or changed records."""
+        """Return the reason for rejecting a push/pull, or None if the push/pull is accepted.
+
+        `news` contains the member records of the push/pull that are new or have changed.
+        """
         alive = {node.versions for node in news if node.state is ALIVE}
         # Keep the order, because the reason names the first incompatible version.
         everyone: dict[bytes, None] = {node.versions: None for node in news}

@@ -91,7 +91,10 @@ def check_seeds(seeds: Sequence[Any], check: Callable[[Any], Address]) -> list[A
 
 
 def check_names(names: Sequence[str], seeds: Sequence[Address]) -> list[str]:
-    """Validate and return the expected member names; `names` is empty or has one per seed."""
+    """Validate and return the names of the members that a join expects at the seed addresses.
+
+    `names` must be empty, or contain one name for each seed.
+    """
     if isinstance(names, str) or not isinstance(names, Iterable):
         raise TypeError(f"names must be a list of names, not {names!r}")
     names = [check_name(name) for name in names]

@@ -5,7 +5,7 @@ that has the same key, and drops a broadcast at the retransmit limit. The module
 packets, choose receivers or use timers. A queue's `take` method selects the messages for one packet
 in O(messages returned), regardless of the queue's length. To achieve that cost, broadcasts with the
 same transmit count are grouped into a tier. Within a tier, `BroadcastQueue` also groups broadcasts
-of the same size into a bucket.
+of the same size into a bucket. Each bucket is a stack.
 
 Source: SWIM section 4.1 (prefer the least-sent); memberlist `queue.go`.
 """
@@ -57,7 +57,11 @@ class Broadcast:
 
 
 class _Tier:
-    """The broadcasts with the same transmit count, in one stack per size with the newest on top."""
+    """The broadcasts that have the same transmit count.
+
+    The tier has one bucket for each message size. A bucket is a stack, with the newest broadcast on
+    top.
+    """
 
     __slots__ = ("buckets", "sizes")
 
@@ -67,7 +71,7 @@ class _Tier:
         self.sizes: list[int] = []
 
     def push_all(self, size: int, chunk: list[Broadcast]) -> None:
-        """Push the broadcasts in `chunk`, which is ordered oldest first, onto the `size` stack."""
+        """Push `chunk`, which is ordered oldest first, onto the stack for messages of this size."""
         bucket = self.buckets.get(size)
         if bucket is None:
             insort(self.sizes, size)
@@ -85,9 +89,9 @@ class BroadcastQueue:
     Among broadcasts with equal transmit counts, the largest broadcast that fits is sent first.
     Among broadcasts of equal size, the newest broadcast is sent first.
 
-    Deviation: here, the "newest" broadcast is the last to have reached its current transmit count,
-    so a stack maintains the order without sorting. Go's memberlist instead compares the IDs that
-    broadcasts receive when they are queued.
+    Deviation: in Go's memberlist, the newest broadcast is the one that was queued last. In this
+    queue, the newest broadcast is the one that reached its current transmit count last. A stack can
+    therefore maintain the order without sorting.
 
     >>> queue = BroadcastQueue()
     >>> _ = queue.add(b"old", key="a"), queue.add(b"news", key="a"), queue.add(b"b")
@@ -313,7 +317,7 @@ class OrderedQueue:
     def take(
         self, *, room: int, parts: int, limit: int, times: int = 1
     ) -> tuple[list[bytes], list[Broadcast]]:
-        """Return the messages for one packet, and the broadcasts now sent `limit` times or more.
+        """Return the messages for one packet, and the broadcasts that have reached `limit`.
 
         The arguments are the same as for `BroadcastQueue.take`.
         """

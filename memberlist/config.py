@@ -87,8 +87,9 @@ class Config:
         awareness_max: The exclusive upper bound of the local health score, which ranges from 0 to
             `awareness_max` - 1. A higher score means a less healthy member. The corresponding limit
             in the Lifeguard paper is S = 8.
-        suspicion_mult: The minimum suspicion timeout is `suspicion_mult` x `probe_interval` x
-            max(1, log10(n)) for n members (alpha in Lifeguard).
+        suspicion_mult: The multiplier of the suspicion timeout (alpha in Lifeguard). In a cluster
+            of n members, the minimum suspicion timeout is `suspicion_mult` x `probe_interval` x
+            max(1, log10(n)).
         suspicion_timeout_max_mult: Ratio of the maximum to the minimum suspicion timeout (beta in
             Lifeguard).
         buddy_system: Whether a probe of a suspected member also carries the suspect message about
@@ -96,30 +97,31 @@ class Config:
         scale_probe_timeout: Whether the probe timeout and the protocol period are multiplied by the
             local health score plus 1, as in the Lifeguard paper. If False, only the time until a
             whole probe fails is multiplied, as in Go's memberlist.
-        blame_lateness: Whether timeouts count against peers even if `handle_timeout` is called more
-            than `probe_timeout` late, for example after this process was paused. If True, a probe
-            that times out during the pause starts a suspicion, as in memberlist, and suspicions
-            expire as usual. If False, such a probe only worsens the local health score, and a
-            suspicion that expired during the pause is extended once by the minimum suspicion
-            timeout.
+        blame_lateness: Whether a timeout that fires late can still cause a peer to be suspected or
+            declared dead. A timeout is late if `handle_timeout` is called more than `probe_timeout`
+            after the deadline, for example because this process was paused. If True, a probe that
+            times out during the pause starts a suspicion, as in memberlist, and suspicions expire
+            as usual. If False, such a probe only worsens the local health score, and a suspicion
+            that expired during the pause is extended once by the minimum suspicion timeout.
         gossip_interval: Interval between gossip rounds while broadcasts are queued. 0 disables
             gossip rounds, but broadcasts are still piggybacked on pings and acks.
         gossip_nodes: Number of members that receive each gossip round; 0 disables gossip rounds.
         gossip_to_the_dead_time: How long a member that is dead or has left stays in the member
             table. During this time, gossip rounds may notify a member that it was declared dead, so
             that the member can refute the claim.
-        retransmit_mult: In a cluster of n members, each broadcast is sent `retransmit_mult` x
-            ceil(log10(n + 1)) times (lambda in SWIM). A broadcast can exceed this limit in its last
-            gossip round, because all receivers of a round get the same packet.
+        retransmit_mult: The multiplier of the retransmit limit (lambda in SWIM). In a cluster of n
+            members, each broadcast is sent `retransmit_mult` x ceil(log10(n + 1)) times. A
+            broadcast can exceed this limit in its last gossip round, because all receivers of a
+            round get the same packet.
         push_pull_interval: The base interval between full state exchanges (push/pulls). Large
             clusters use a multiple of this interval. 0 disables the periodic exchanges.
         dead_reclaim_time: After a member has been dead this long, it may rejoin at another address
             immediately. Before that time, the new address is accepted only if a ping to the old
             address gets no response. 0 means that the old address is always pinged first.
-        heal_interval: Maximum interval between rounds of attempts to contact remembered dead
-            members and the seeds of earlier joins. Each interval is a random 50 to 100 percent of
-            this value. These attempts heal a partition that lasts longer than
-            `gossip_to_the_dead_time`. 0 disables healing.
+        heal_interval: Maximum interval between healing rounds. In a healing round, this member
+            tries to contact dead members that it remembers, and the seeds of earlier joins. Each
+            interval is a random 50 to 100 percent of this value. These attempts heal a partition
+            that lasts longer than `gossip_to_the_dead_time`. 0 disables healing.
         remembered_max: Maximum number of dead members that are remembered for healing after their
             removal from the member table.
         remembered_time: How long a dead member is remembered after its removal from the table.
@@ -287,7 +289,11 @@ class Config:
 
     @property
     def versions(self) -> bytes:
-        """The minimum, maximum and current protocol version, then `app_versions`, as six bytes."""
+        """The six version bytes that this member announces.
+
+        The first three bytes are the minimum, maximum and current memberlist protocol version. The
+        last three bytes are `app_versions`.
+        """
         low, high, current = self.app_versions
         return bytes(
             (PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, self.protocol_version, low, high, current)
