@@ -3,10 +3,11 @@
 This module remembers the seed addresses of earlier joins, and the lost members, which are members
 that were declared dead or could not be reached. An address does not identify a member, because the
 address may since have been assigned to another member, possibly in another cluster. A lost member
-is therefore pinged by name, with one small packet, and a push/pull follows only if the member
-responds. Two kinds of seeds are contacted without that ping: seeds at which no member was ever
-reached, and host names, which may resolve to a different address each time. A member that has no
-live peers contacts all of its seeds without that ping.
+is therefore first "pinged by name": the ping, one small packet, contains the member's name, and a
+member with a different name does not respond. A push/pull follows only if the member responds. Two
+kinds of seeds are contacted without that ping: seeds at which no member was ever reached, and host
+names, which may resolve to a different address each time. A member that has no live peers contacts
+all of its seeds without that ping.
 
 The cluster's total rate of contact attempts is independent of the cluster's size, and each of n
 members makes 1/n of the attempts. A seed or a dead member's address therefore receives no more
@@ -92,7 +93,7 @@ class Healer:
 
     @property
     def remembered(self) -> tuple[str, ...]:
-        """The names of dead or unreachable members that are not in the table, but are retried."""
+        """The names of the lost members that are not in the table but are still pinged."""
         return tuple(self._remembered)
 
     # --- lost members and seeds --------------------------------------------------------------
@@ -171,7 +172,7 @@ class Healer:
         self.wake()
 
     def _ask_the_lost(self, share: float) -> None:
-        """Ping a random fraction `share` of the dead members; push/pull with any that responds.
+        """Ping a random fraction `share` of the lost members; each response starts a push/pull.
 
         The number of pings grows with the number of lost members, up to `ASKED_MAX` per round.
         Below that limit, the time to find a reachable member therefore does not depend on how many

@@ -85,10 +85,11 @@ def _packet_codec(
 
 
 class Memberlist:
-    """One member's state machine; the caller supplies network data and time, and executes effects.
+    """One member's state machine; the caller supplies network data and time, and performs the I/O.
 
     Every input method takes the caller's monotonic time in seconds as its last positional argument,
-    and queues outputs, which `poll` returns one by one. Options are keyword arguments.
+    and queues outputs, which `poll` returns one by one. An output is either an event or an effect,
+    which is an I/O operation that the caller must perform. Options are keyword arguments.
 
     Args:
         name: The member's name, which must be unique in the cluster and 1 to 512 bytes of UTF-8.
@@ -286,8 +287,8 @@ class Memberlist:
     def is_over(self) -> bool:
         """Whether this member has finished leaving.
 
-        If so, then until `rejoin` is called, network inputs and timeouts are ignored, and calls
-        such as `join`, `broadcast` and `message` raise `NotRunning`.
+        A member that has left ignores network inputs and timeouts, and calls such as `join`,
+        `broadcast` and `message` raise `NotRunning`. Call `rejoin` to resume normal operation.
         """
         return self._over
 
@@ -450,7 +451,7 @@ class Memberlist:
     ) -> int:
         """Join a cluster by exchanging member lists with each seed; return the join's ID.
 
-        Outputs: stream effects, events for the newly discovered members, and finally
+        Outputs: effects such as `OpenStream`, events for the newly discovered members, and finally
         `JoinFinished`.
 
         Args:

@@ -122,7 +122,7 @@ class MemberTable:
         return self._since.get(name)
 
     def store(self, node: Node, now: float) -> None:
-        """Insert or replace a member's record; if its state changes, `since` becomes `now`."""
+        """Insert or replace a member's record; update `since` if the member's state changes."""
         name = node.name
         previous = self.get(name)
         if previous is None:
