@@ -1,7 +1,7 @@
 """The store: a deterministic state machine that applies commands and serves local reads.
 
-This module defines only the order in which a command is checked, applied and reported. The commands
-are implemented in applying/, and the data structures in state/.
+This module defines the `Store` API, and the order in which a command is checked, applied and
+reported. The commands are implemented in applying/, and the data structures in state/.
 """
 
 from __future__ import annotations
@@ -203,7 +203,7 @@ class Store:
 
         The original cluster may have issued revisions, fencing tokens and session IDs that this
         store would issue again. This method advances `applied_index` to at least `revision`, so
-        that new revisions, fencing tokens and generated session IDs derive from greater numbers.
+        that those values are not reused.
 
         This method is not a log command. Call the method on one restored store, and start all
         replicas from a snapshot of that store.
@@ -324,10 +324,13 @@ class Store:
         limit: int | None = None,
         after: str | None = None,
     ) -> RangeOk:
-        """Return the entries of a prefix or key range, in key order; `Range` has more options.
+        """Return the entries under a prefix or in a key range, in key order.
+
+        For more options, pass a `Range` command to `read`.
 
         Args:
-            prefix: Select the keys that begin with this string; or use `start` and `end`.
+            prefix: Select the keys that begin with this string. To select a key range instead, pass
+                `start` and `end`.
             start: The first key of the range.
             end: The exclusive end of the range, or None for no upper bound.
             revision: The revision to read, or None for the current one.
@@ -578,8 +581,8 @@ class Store:
 
         Args:
             header: The snapshot's header, `View.header`.
-            since: Must be None. To import an incremental export, call `continuation` on a store
-                whose `applied_index` is the log index from which the export continues.
+            since: Must be None. To import a snapshot that contains only the changes after the log
+                index `since`, call `continuation` on a store whose `applied_index` equals `since`.
 
         Raises:
             ImportRefused: The header is not a view's header, or `since` is not None.
@@ -651,7 +654,7 @@ class Store:
     def _read(
         self, read: Callable[[State, CommandT], ResultT | Refusal], command: CommandT
     ) -> ResultT:
-        """Return `read(state, command)` with access control disabled; raise if it is rejected."""
+        """Return `read(state, command)` without access control; raise an exception on a refusal."""
         state = self._state
         guarded, state.guarded = state.guarded, False
         try:

@@ -48,7 +48,8 @@ class State:
         now: The current command's timestamp in milliseconds on the proposer's clock, or None if the
             command has no timestamp.
         actor: The accessor ID of the current command's ACL token, or None for the anonymous token.
-        answer_max: The maximum size in bytes of the current command's result, or None for no limit.
+        answer_max: A limit on the estimated size of the current command's result in bytes, or None
+            for no limit.
         sessions: Sessions, their deadlines, and lock delays.
         deadlines: The expiry times of keys that have a TTL.
         sequences: The per-directory counters for sequential keys.
@@ -179,7 +180,7 @@ class State:
         return revision >= self.tree.revision
 
     def index_to_wait(self, index: int) -> int:
-        """Return `index`, or 1 if `index` is 0 and the store already has a readable revision.
+        """Return `index`, but replace 0 with 1 if the newest readable revision is above 0.
 
         Clients pass the result to their next blocking query, where 0 would mean "do not block".
         """

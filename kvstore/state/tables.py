@@ -30,8 +30,8 @@ class Frozen(Generic[ValueT]):
     """A view of a table at the time when the view was opened.
 
     Attributes:
-        saved: For each key that has been written since the view was opened, the key's value when
-            the view was opened, or None if the key was absent.
+        saved: The original value of each key that has been written since the view was opened. None
+            means that the key was originally absent.
     """
 
     __slots__ = ("_rows", "saved")

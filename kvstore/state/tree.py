@@ -38,8 +38,9 @@ class Tree:
     Attributes:
         records: The record of each live key.
         keys: The live keys in order.
-        tombstones: For each deleted key, the position of its deletion in the history (a sequence
-            number), if the history may still contain that deletion.
+        tombstones: Maps each deleted key to the position of its deletion in the history (a sequence
+            number). A tombstone is dropped when the key is created again, or when the deletion is
+            freed after compaction.
         deleted_keys: The keys of `tombstones`, in order.
         history: All changes after the oldest readable revision (`history.floor`).
         directories: The revision of the last change below each directory.
@@ -189,7 +190,10 @@ class Tree:
         return freed
 
     def _forget(self, key: str) -> None:
-        """Drop a key's tombstone, and any directories that are then empty."""
+        """Drop a key's tombstone, and any empty directories above the key with no recent change.
+
+        A change is recent if its revision is greater than `history.floor`.
+        """
         del self.tombstones[key]
         self.deleted_keys.remove(key)
         floor = self.history.floor
@@ -264,7 +268,8 @@ class Tree:
 
         If the uncompacted history contains only changes to hidden keys, the result is the oldest
         readable revision (`history.floor`). If the history is empty, the result is the revision of
-        the last change of any key. Complexity: O(later changes to hidden keys).
+        the last change of any key. Complexity: O(changes to hidden keys since the last visible
+        change).
         """
         history = self.history
         for sequence in range(history.sequence - 1, history.floor_sequence - 1, -1):
@@ -276,8 +281,8 @@ class Tree:
     def index_between(self, low: str, high: str | None, directory: str) -> int:
         """Return the revision of the last change in a key range, based on the retained history.
 
-        A deletion may have been compacted, so the result is never less than the lower of
-        `history.floor` and `index_below(directory)`.
+        Compaction may have discarded a deletion in the range. Such a deletion is no newer than
+        `min(history.floor, index_below(directory))`, so the result is at least that revision.
 
         Args:
             low: The first key of the range.
