@@ -70,9 +70,9 @@ class Core:
         self.outputs.append(output)
 
     def adjust_health(self, delta: int, cause: str) -> None:
-        """Add `delta` to the local health score (higher is less healthy), within its bounds.
+        """Add `delta` to the local health score (higher is less healthy).
 
-        Emit `HealthChanged` if the score changed.
+        The score is clamped to its valid range. Emit `HealthChanged` if the score changed.
         """
         previous = self.awareness.score
         score = self.awareness.apply(delta)

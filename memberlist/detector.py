@@ -1,8 +1,9 @@
 """The failure detector: sends probes, relays indirect pings, and responds to pings.
 
-This module owns the probe in progress and the pings that await an ack, and decides whether a
-missing response affects the local health score, starts a suspicion, or both. `exchange.py` performs
-the stream (TCP) pings that this module requests, and `membership.py` handles the suspicions.
+This module owns the probe in progress and the pings that await an ack. When a response is missing,
+the module decides whether to change the local health score, start a suspicion, or do both.
+`exchange.py` performs the stream (TCP) pings that this module requests, and `membership.py` handles
+the suspicions.
 
 Source: SWIM section 3; Lifeguard (2018), LHA-Probe and Buddy System; memberlist `state.go`.
 """
@@ -51,12 +52,12 @@ _SEQUENCE_MASK = 2**32 - 1
 
 
 def nack_delay(probe_interval: float, probe_timeout: float) -> float:
-    """Return how many seconds a member that relays a ping waits for an ack before sending a nack.
+    """Return the delay in seconds between relaying a ping and sending a nack if no ack arrives.
 
-    The nack must arrive before the prober's period ends, and the prober has already waited for
-    `probe_timeout`. The Lifeguard paper uses 80 % of the timeout (footnote 5), which is too late in
-    the WAN preset. Go's memberlist waits for the whole timeout, which is too late in both the LAN
-    and WAN presets.
+    The nack must reach the probing member before that member's probe period ends. The direct ping
+    has already used `probe_timeout` of that period. The Lifeguard paper sends the nack after 80 %
+    of the timeout (footnote 5), which is too late with the WAN preset. Go's memberlist waits for
+    the whole timeout, which is too late with both the LAN and WAN presets.
 
     >>> nack_delay(1.0, 0.5), round(nack_delay(5.0, 3.0), 3)
     (0.4, 1.6)
@@ -212,7 +213,7 @@ class FailureDetector:
         self._payload = payload
 
     def set_address(self, address: Address) -> None:
-        """Set the source address in this member's pings, to which peers send their acks."""
+        """Set the source address of this member's pings; peers send their acks to that address."""
         self._own_address = address
         self._source = source_fields(address, self._core.name)
 
@@ -532,7 +533,10 @@ class FailureDetector:
     def ask(
         self, name: str, address: Address, ended: Callable[[bool], None], *, tries: int
     ) -> bool:
-        """Check by ping whether a member is at an address; return False if no ping can be sent.
+        """Start pinging `address` to check whether the member `name` is there.
+
+        Return False if too many pings are pending to start the check, and True otherwise. The
+        result of the check is passed to `ended`.
 
         The ping carries no gossip, because a member of another cluster may be at the address and
         would accept the gossip.

@@ -193,9 +193,9 @@ class Dissemination:
     def wake(self) -> None:
         """Start the gossip timer if broadcasts are queued and the table contains another member.
 
-        A member has no gossip timer while it is idle, or if the configuration disables gossip. The
-        first round after an idle period starts at a random offset in the interval, as it would with
-        a continuously running ticker.
+        A member has no gossip timer while it is idle (has nothing to gossip), or if the
+        configuration disables gossip. The first round after an idle period starts at a random
+        offset in the interval, as it would with a continuously running ticker.
         """
         if self._gossip_timer is not None:
             return
@@ -257,16 +257,16 @@ class Dissemination:
     # --- fair shares -------------------------------------------------------------------------
 
     def _collect(self, room: int, parts: int, times: int = 1) -> list[bytes]:
-        """Take up to `parts` membership and user broadcasts that fit in `room` bytes.
+        """Select queued broadcasts for one packet: at most `parts` messages in `room` bytes.
 
         Each returned broadcast counts as sent `times` times.
 
-        While both kinds of broadcasts are queued, `user_broadcast_share` decides which kind has
-        priority.
+        While both membership and user broadcasts are queued, `user_broadcast_share` decides which
+        kind has priority.
 
-        Deviation: memberlist gives the application only the space that membership updates do not
-        use. User messages are therefore starved when the membership changes frequently (memberlist
-        #299).
+        Deviation: Go's memberlist gives the application only the space that membership updates do
+        not use. That implementation therefore starves user messages when the membership changes
+        frequently (memberlist #299).
         """
         limit = self._retransmit_limit()
         if not self._user_count:

@@ -1,9 +1,11 @@
 """The exceptions of the `memberlist` package.
 
-If an input method raises an exception, the state machine is unchanged. The application sees
-`DecodeError` only if it calls a decoding or decryption function directly, such as those in
-`memberlist.wire`. The state machine instead reports invalid data from a peer with an event, such as
-`PacketRejected` or `StreamRejected`.
+If an input method rejects a call by raising an exception, the state machine is unchanged. This
+guarantee does not cover an exception that one of the application's callbacks raises.
+
+The application sees `DecodeError` only if it calls a decoding or decryption function directly, such
+as those in `memberlist.wire`. The state machine instead reports invalid data from a peer with an
+event, such as `PacketRejected` or `StreamRejected`.
 """
 
 from __future__ import annotations
@@ -52,7 +54,7 @@ class PayloadTooLarge(MemberlistError):
 
 
 class QueueFull(MemberlistError):
-    """A limit on pending broadcasts, pings or streams is reached; retry after some finish.
+    """Too many broadcasts, pings or streams are pending; retry when some of them have finished.
 
     Attributes:
         limit: The capacity of the queue.
@@ -67,8 +69,8 @@ class QueueFull(MemberlistError):
 class KeyringError(MemberlistError):
     """A keyring operation is not possible with the installed keys.
 
-    The key to use is not installed, the key to remove is the primary key, or there is no key to
-    encrypt with.
+    This exception is raised on an attempt to use a key that is not installed, to remove the primary
+    key, or to encrypt with an empty keyring.
     """
 
 

@@ -168,8 +168,9 @@ class Exchanges:
             next_answer: Registers a callback that receives the next member to acknowledge a probe.
             contacted: Called after each attempt to contact a seed, with the seed's address and
                 whether the state exchange succeeded.
-            announce: Sends this member's record to a peer. The function is called after this member
-                has refuted a claim about itself in that peer's push/pull response.
+            announce: Sends this member's record to a peer. The function is called if that peer's
+                push/pull response contained a claim about this member, and this member has refuted
+                the claim.
         """
         self._core = core
         self._table = table
@@ -307,9 +308,9 @@ class Exchanges:
     def push_pull_next(self) -> None:
         """Start a push/pull with the next member that acknowledges a probe.
 
-        Deviation: memberlist chooses any member that it considers alive. If that member has just
-        died, and a member of another cluster now has its address, the exchange would merge both
-        clusters.
+        Deviation: Go's memberlist chooses any member that it considers alive. If that member has
+        just died, and a member of another cluster now has its address, the exchange would merge
+        both clusters.
         """
         self._next_answer(self._push_pull)
 
@@ -373,7 +374,10 @@ class Exchanges:
         self._fail(stream, "timeout")
 
     def _fail(self, stream: _Stream, reason: str, detail: str = "") -> None:
-        """Close a stream, and report the failure to the failure detector or in an event."""
+        """Close a stream that has failed, and report the failure.
+
+        A failed ping is reported to the failure detector. Any other failure is emitted as an event.
+        """
         self._close(stream)
         if stream.purpose is PING:
             assert stream.probe is not None
@@ -411,7 +415,7 @@ class Exchanges:
     def opened(self, number: int) -> None:
         """Build and send the request of a stream that has just connected.
 
-        The request is not built earlier, so that a push/pull request contains the current member
+        Building the request this late ensures that a push/pull request contains the current member
         list.
         """
         stream = self._streams.get(number)
