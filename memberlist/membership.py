@@ -67,7 +67,8 @@ class AddressClaim:
     """A claim that a known member has a different address.
 
     Attributes:
-        asked: The address that is pinged to check whether the member is still there.
+        asked: The address to ping: a peer's stored address, or the announced address if the claim
+            is about this member.
         other: The announced record, which has a different address than the stored record.
         reply_to: The source address of the announcement.
     """
@@ -197,7 +198,7 @@ class Membership:
         self._core.emit(NodeRefused(node, reason))
 
     def _correct(self, known: Node, to: Address) -> None:
-        """Send the stored record `known` to its member, which announced an old incarnation.
+        """Send a member its stored record `known`, after the member announced a stale incarnation.
 
         Deviation: memberlist does not correct a restarted member's stale incarnation until the next
         push/pull (memberlist #311).
@@ -244,11 +245,12 @@ class Membership:
         return 0 < self._core.config.dead_reclaim_time <= self._core.now - since
 
     def _dispute(self, claim: AddressClaim) -> None:
-        """Check an address change by ping, unless a check is pending or a conflict was just found.
+        """Verify an address change with a ping.
 
-        If a higher incarnation for the same address is announced during the ping, the pending claim
-        is updated to the newer record. Otherwise `_decide_claim` might send the member a suspect
-        message with an outdated incarnation, which the member would ignore.
+        No ping is sent while one is pending for the same name, or shortly after a name conflict. If
+        a higher incarnation for the same address is announced during the ping, the pending claim is
+        updated to the newer record. Without that update, `_decide_claim` might send the member a
+        suspect message with an outdated incarnation, which the member would ignore.
         """
         if bool(claim.other.ip) != bool(self._table.own.ip):  # Wrong kind of transport.
             self._refuse(claim.other, "bad-address")
@@ -446,7 +448,7 @@ class Membership:
             self._core.emit(MemberFailed(node, claim.sender, evidence))
 
     def _could_refute(self, known: Node, verdict: Dead) -> bool:
-        """Return whether a member that others declared dead had time to refute the suspicion.
+        """Return whether the subject of a peer's dead message has had time to refute a suspicion.
 
         The result is True only if the member has been suspected locally, at the same incarnation,
         for at least `REFUTATION_ROUNDS` gossip rounds. Otherwise this method treats the dead
@@ -487,7 +489,7 @@ class Membership:
             timers.cancel(self._reaping.pop(name))
 
     def _reap(self, name: str) -> None:
-        """Remove a member `gossip_to_the_dead_time` after it was declared dead or left."""
+        """Remove a dead or departed member once `gossip_to_the_dead_time` has elapsed."""
         node = self._remove(name)
         if node.state is DEAD:
             self._forgotten(node)
@@ -513,7 +515,7 @@ class Membership:
     # --- this member -------------------------------------------------------------------------
 
     def _alive_about_self(self, node: Node, source: Address | None, accuser: str = "") -> None:
-        """Handle an alive claim about this member; refute it if it is wrong and not outdated."""
+        """Handle an alive claim about this member, and refute a wrong claim unless it is stale."""
         own = self._table.own
         if self._core.leaving:
             return
@@ -675,8 +677,9 @@ class Membership:
     def _merge_not_alive(self, node: Node) -> None:
         """Merge a push/pull record whose state is left, dead or suspect.
 
-        A left record is applied as a leave. A dead or suspect record only starts a suspicion, which
-        the member can refute, so a state exchange alone never declares a member dead.
+        A left record is applied as a leave. A dead or suspect record is treated as a suspect
+        message, which the member can refute. A state exchange alone therefore never declares a
+        member dead.
         """
         if node.state is LEFT:
             self.dead(Dead(node.incarnation, node.name, node.name), None)

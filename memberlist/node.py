@@ -130,7 +130,7 @@ class Node:
 
 @lru_cache(maxsize=65536)
 def pack_ip(host: str) -> bytes:
-    r"""Return an IP's 4 or 16 bytes.
+    r"""Convert an IP address string to its packed form of 4 or 16 bytes.
 
     An IPv4 address inside IPv6 (`::ffff:10.0.0.1`, as dual-stack sockets report it) becomes 4
     bytes, because peers compare addresses bytewise. An IPv6 zone (`%eth0`) is dropped, because it
@@ -205,7 +205,7 @@ def unpack_ipv4(packed: bytes) -> str:
 
 
 def canonical(address: Address) -> Address:
-    """Return an address in canonical form: an IP as peers send it, a host name in lower case.
+    """Return an address with its IP address normalised, or its host name in lower case.
 
     >>> canonical(("::ffff:10.0.0.1", 7946)), canonical(("DB.example", 7946))
     (('10.0.0.1', 7946), ('db.example', 7946))

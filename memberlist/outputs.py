@@ -186,7 +186,11 @@ class SeedOutcome:
 
 @frozen
 class MemberJoined:
-    """A new member joined the cluster, or a member that was dead or had left is alive again."""
+    """A member was discovered, or a member that was dead or had left is alive again.
+
+    When the local member joins a cluster, the event is emitted for each live member that it
+    discovers.
+    """
 
     node: Node
 
@@ -216,8 +220,8 @@ class MemberSuspected:
 class SuspicionConfirmed:
     """A suspicion was confirmed, which shortens the time that is left to refute it.
 
-    The confirmation may come from any member other than the one that raised the suspicion,
-    including the local member.
+    The confirmation may come from a peer or from the local member, but not from the member that
+    raised the suspicion.
     """
 
     node: Node
@@ -313,9 +317,9 @@ class AccusationRefuted:
     local member.
 
     Attributes:
-        accuser: The name of the member that made the claim. For an alive message or a record in a
-            push/pull, which do not name their origin, the value is the sender's address as
-            `host:port`, or is empty if the sender is unknown.
+        accuser: The name of the member that made the claim. Alive messages and push/pull records do
+            not name their origin. For those, the value is the sender's address as `host:port`, or
+            is empty if the sender is unknown.
         claim: The type of the refuted message: `suspect`, `dead` or `alive`. An alive message is
             refuted if it contains wrong data about the local member.
         incarnation: This member's new incarnation.
@@ -367,11 +371,11 @@ class DatagramsBlocked:
 
 @frozen
 class AddressUnreachable:
-    """A peer considers this member suspect or dead, and nothing reaches its advertised address.
+    """This member's advertised address appears to be unreachable.
 
-    This event follows an `AccusationRefuted` if two conditions hold. First, the suspect or dead
-    claim arrived in a push/pull. Second, no packet and no inbound stream has arrived since the
-    previous refutation (for the first refutation, since startup).
+    This event follows an `AccusationRefuted` if two conditions hold. First, the refuted claim was a
+    suspect or dead record in a push/pull. Second, no packet and no inbound stream has arrived since
+    the previous refutation (for the first refutation, since startup).
 
     If the advertised address is wrong, call `Memberlist.update_address`. A firewall or a missing
     port mapping causes the same event.
@@ -456,9 +460,10 @@ class MessageFailed:
     Attributes:
         message: The ID that `Memberlist.message` returned.
         to: The name of the intended receiver.
-        reason: `unreachable`, `timeout`, `left` (the local member left the cluster), the peer's
-            error message if the peer responded with an error, `unexpected-message` for any other
-            response, or the `DecodeError.reason` if the response could not be decoded.
+        reason: If the peer did not respond, this is `unreachable`, `timeout` or `left` (the local
+            member left the cluster). If the peer responded with an error, this is the peer's error
+            message. An undecodable response gives the `DecodeError.reason`, and any other response
+            gives `unexpected-message`.
     """
 
     message: int
@@ -489,7 +494,8 @@ class UserStateReceived:
         source: The peer's address.
         state: The result of the peer's `user_state` function; never empty.
         join: Whether the exchange was part of a join, regardless of which member was joining. An
-            exchange that `Memberlist.look_for` or partition healing started also counts as a join.
+            exchange also counts as a join if it was started by `Memberlist.look_for` or by
+            partition healing.
     """
 
     source: Address
