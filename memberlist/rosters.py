@@ -33,8 +33,8 @@ class Directory:
         numbers: The index of each name in `names`.
         order: An array of all indexes into `names`, which `SharedNames` copies as its initial
             order.
-        records: A dict subclass in which a table stores its records that differ from this
-            directory. Lookups of other names fall back to the directory.
+        records: A dict subclass. Each table creates an instance to store the records that differ
+            from this directory. Lookups of other names fall back to the directory.
     """
 
     __slots__ = ("__weakref__", "by_name", "names", "numbers", "order", "records")

@@ -20,7 +20,8 @@ class Stats:
         probes: Probes started. `probes_failed` counts the probes that received no ack, excluding
             the probes in `probes_late`.
         probes_late: Unacknowledged probes whose timeout was handled late, for example after this
-            process was paused. These probes start no suspicion.
+            process was paused. These probes start no suspicion. With `Config.blame_lateness`, they
+            count as failed probes instead.
         stream_pings_needed: Probes in which only the TCP ping succeeded, which suggests that UDP to
             or from the probed member is blocked.
         indirect_pings: Pings that this member sent on behalf of another member.
@@ -29,14 +30,15 @@ class Stats:
         suspicions: Suspicions that this member started, after its own probe or a peer's message.
         suspicions_expired: Suspicion timers that expired. `suspicions_degraded` counts the timers
             that expired before all expected confirmations had arrived.
-        refutations: The number of claims about this member that this member refuted.
+        refutations: How often this member refuted a message about itself, such as a suspect or dead
+            message.
         push_pulls: Push/pull exchanges in which this member merged the peer's state.
         broadcasts_sent: Broadcasts of application data that were sent the maximum number of times.
             `broadcasts_superseded` counts broadcasts replaced by a newer one with the same key and
             priority, and `broadcasts_dropped` counts broadcasts that were cancelled or were still
             queued when this member left.
         rejected: The number of rejections for each reason. The counts cover rejected packets (whole
-            or in part), streams and claims about members. The counts also cover membership updates
+            or in part), streams and membership messages. The counts also cover membership updates
             and application state that were too large to send.
     """
 

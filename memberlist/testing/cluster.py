@@ -61,7 +61,9 @@ class Birth:
 
 @define
 class Detection:
-    """The detection times of one member's crash; all but `since` are in seconds after the crash.
+    """The times at which the other members detected one member's crash.
+
+    All times except `since` are in seconds after the crash.
 
     Attributes:
         since: When the member crashed, in seconds on the cluster's clock.
@@ -100,14 +102,14 @@ class Cluster(Network):
         trace: Each event as `(time, name, event)`; empty if the cluster was created with
             `trace=False`.
         messages: The number of datagrams (or `SendMessage` messages) sent, including lost ones.
-        bytes: The total payload size of all sent datagrams, in bytes.
+        bytes: The total payload size, in bytes, of everything that `messages` counts.
         connections: The simulated TCP connections, with the counters `opened` and `bytes`.
         false_positives: The number of `MemberFailed` events about running members that are not in
             `disturbed`, summed over all reporting members.
         false_positives_at_healthy: The number of false positives that were reported by a member
             that is not in `disturbed`.
-        false_verdicts: The number of false positives that the reporting member declared itself,
-            instead of learning of them by gossip.
+        false_verdicts: The number of false positives that came from the reporting member's own
+            suspicion timeout, rather than from gossip.
         false_verdicts_at_healthy: The part of `false_verdicts` that was declared by members that
             are not in `disturbed`.
         detections: For each crashed member, how the crash was detected.
@@ -144,15 +146,15 @@ class Cluster(Network):
             trace: Whether to record all events, and a checksum of all data that is sent.
             check: Whether to check invariants at every step, which is one input to one state
                 machine.
-            check_every: The number of steps, counted over the whole cluster, between calls of
-                `check_invariants`; 0 disables the calls. Each call checks only the state machine
-                that handled the latest step.
+            check_every: The number of steps, counted over the whole cluster, between calls of a
+                state machine's `check_invariants` method; 0 disables the calls. Each call checks
+                only the state machine that handled the latest step.
             view: Given a state machine that `make` created, returns the `Memberlist` inside it.
             on_event: Called with a member's name and each event of that member, after the event was
                 recorded. The callback may call the cluster's methods, but must not crash the member
                 that emitted the event.
             by_name: If True, members are addressed by name instead of by IP address, and
-                communicate only through `SendMessage` effects. Messages are lost, duplicated and
+                communicate only through `SendMessage` outputs. Messages are lost, duplicated and
                 delayed like packets.
         """
         super().__init__(seed, latency=latency, buffer=buffer)
@@ -209,7 +211,7 @@ class Cluster(Network):
         return all(other in informed for other in self.machines)
 
     def events(self, kind: type, *, at: str | None = None, about: str | None = None) -> list[Any]:
-        """Return the recorded events of the class `kind`.
+        """Return the recorded events whose class is exactly `kind`.
 
         `at` selects the member that emitted the event, and `about` selects the member whose record
         is the event's `node` attribute. Events that have no such record never match `about`.
@@ -252,16 +254,19 @@ class Cluster(Network):
         return ""
 
     def converged(self, among: Iterable[str] | None = None) -> bool:
-        """Return whether all members have correct records of each other."""
+        """Return whether the running members, or those in `among`, have correct member lists."""
         return not self.disagreement(among)
 
     def check_convergence(self, among: Iterable[str] | None = None) -> None:
-        """Raise `InvariantBroken` unless all members have correct records of each other."""
+        """Raise `InvariantBroken` unless `converged(among)` is true."""
         if difference := self.disagreement(among):
             raise InvariantBroken("convergence", f"at {self.now:.3f}: {difference}")
 
     def digest(self) -> str:
-        """Return a hash of the whole run: the events, the bytes sent and the counters."""
+        """Return a hash of the whole run: the events, the bytes sent and the traffic counters.
+
+        With `trace=False`, the hash omits the events and the contents of datagrams and streams.
+        """
         digest = hashlib.sha256()
         for time, name, event in self.trace:
             digest.update(f"{time!r} {name} {describe(event)}\n".encode())
