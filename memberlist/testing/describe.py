@@ -1,4 +1,4 @@
-"""Format an output as one line of text, for transcripts and digests.
+"""Format a state machine's output as one line, for traces, error messages and `Cluster.digest`.
 
 The line for a `SendDatagram` output lists the messages in the packet. Only the simulator uses this
 module.
@@ -28,7 +28,7 @@ from memberlist.wire.packet import decode_compound
 
 
 def describe(value: Any) -> str:
-    """Format an output as one line that is the same in every run, for transcripts and digests.
+    """Format a state machine's output as one line of text that is the same in every run.
 
     >>> describe(SendDatagram(("10.0.0.2", 7946), bytes.fromhex("0b81a55365714e6f4e")))
     'SendDatagram 10.0.0.2:7946 [Nack sequence=78]'

@@ -81,8 +81,9 @@ class Invariants:
         Args:
             datagram_size: Maximum number of bytes of a packet.
             view: Given a simulated state machine, returns the `Memberlist` inside it.
-            every: Call `check_invariants` once per this many inputs to the whole cluster, on the
-                state machine that handled the latest input. 0 disables the calls.
+            every: The number of inputs between two calls of `check_invariants`, counted across the
+                whole cluster. Each call checks the state machine that handled the latest input. 0
+                disables the calls.
         """
         self._datagram_size = datagram_size
         self._view = view

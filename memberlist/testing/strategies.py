@@ -121,7 +121,7 @@ def scenarios(
 
     Args:
         uses: Strategies for client steps, either returned by `calls` or custom. On average, half of
-            the steps come from `uses`, and the other half are faults.
+            the steps come from `uses`, and the other half from `faults`.
         members: The number of members.
         steps_max: Maximum number of steps.
     """
@@ -204,7 +204,7 @@ class ClusterMachine(RuleBasedStateMachine):
     _run: Run | None = None
 
     def make_cluster(self) -> Cluster:
-        """Return a new cluster; override it to test your own state machine."""
+        """Return a new cluster. Override this method to test your own state machine."""
         return Cluster(seed=1)
 
     @property

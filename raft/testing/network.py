@@ -47,9 +47,9 @@ class Network:
 
     A state machine is any object with `poll`, `next_timeout`, `handle_timeout` and input methods
     that take `now` as their last positional argument. For each state machine with a deadline, the
-    queue holds a timer that fires at or before the deadline, so no step has to scan all state
-    machines. A subclass handles outputs in `route`, and may override `stepped` to inspect a state
-    machine after each input.
+    queue holds a timer that fires at or before the deadline, so the simulator never scans all state
+    machines for the next deadline. A subclass handles outputs in `route`, and may override
+    `stepped` to inspect a state machine after each input.
 
     Attributes:
         rng: The only source of randomness. Each state machine's random generator is seeded from

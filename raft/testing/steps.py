@@ -129,7 +129,10 @@ class Wait:
 
 @frozen
 class Call:
-    """A step that calls the input method `method` of the node `name`; `args` excludes `now`."""
+    """A step that calls the input method `method` of the node `name`.
+
+    The method receives `args`, followed by the current virtual time (`now`).
+    """
 
     name: str
     method: str
@@ -175,9 +178,9 @@ class Asked:
 class Run:
     """Applies steps to a cluster, and records the responses that its clients get.
 
-    A response is an event with the attributes `request` and `answer`. The response belongs to the
-    call that returned the number in `request`. Responses are read from the cluster's trace, so the
-    cluster must record a trace.
+    A response is an event with the attributes `request` and `answer`. A client call returns a
+    request number, and the response with that number in `request` belongs to the call. Responses
+    are read from the cluster's trace, so the cluster must record a trace.
 
     Args:
         cluster: A simulated cluster whose nodes have been started.
