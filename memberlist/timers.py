@@ -1,7 +1,8 @@
-"""A heap of all deadlines of a state machine; the earliest is the result of `next_timeout`.
+"""A heap that holds all timers of a state machine.
 
-Timers can be cancelled. Timers with equal deadlines fire in the order in which they were armed, so
-that the same inputs give the same outputs.
+The state machine's `next_timeout` returns the earliest deadline in the heap. Timers can be
+cancelled. Timers with equal deadlines fire in the order in which they were armed, so that the same
+inputs give the same outputs.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ class Timers:
         return timer
 
     def cancel(self, timer: Timer | None) -> None:
-        """Cancel a timer; None, a fired timer and a cancelled timer are ignored."""
+        """Cancel a timer. Do nothing if `timer` is None, has fired, or is already cancelled."""
         if timer is None or timer[2] is None:
             return
         timer[2] = timer[3] = None
@@ -59,7 +60,11 @@ class Timers:
     def move(
         self, timer: Timer | None, at: float, action: Callable[[Any], None], argument: object = None
     ) -> Timer:
-        """Cancel `timer` and arm a new timer, in one heap operation if `timer` is the earliest."""
+        """Cancel `timer`, and arm and return a new timer.
+
+        This takes one heap operation if `timer` is the earliest timer and the heap contains no
+        cancelled timers.
+        """
         heap = self._heap
         if not heap or heap[0] is not timer or self._cancelled:
             self.cancel(timer)

@@ -1,8 +1,8 @@
 """The two transports for a member's packets and streams.
 
-`Sockets` emits I/O requests for a driver that has UDP and TCP sockets. `Messages` emits only
-`SendMessage`, for a transport that delivers messages to named peers and may lose, duplicate or
-reorder them.
+`Sockets` emits I/O requests for a driver that has UDP and TCP sockets. `Messages` sends everything
+with `SendMessage`, for a driver that delivers messages to named peers. That driver may lose,
+duplicate or reorder messages.
 
 Every memberlist stream carries one request and at most one response. `Messages` therefore needs no
 connections. `Messages` splits the request into chunks, and retransmits the request up to five
@@ -154,7 +154,7 @@ class Messages:
     # --- sending -----------------------------------------------------------------------------
 
     def datagram(self, to: Address, data: bytes) -> None:
-        """Send a packet to the member whose address `to` is `(name, 0)`.
+        """Send a packet to a member. The address `to` must have the form `(name, 0)`.
 
         If the port is not 0 or the name is invalid, the packet is dropped and counted as
         `bad-address`.
@@ -283,7 +283,7 @@ class Messages:
             streams.closed(request.stream)
 
     def _add(self, parts: _Parts, chunk: Chunk) -> bytes | None:
-        """Store a chunk in `parts`; return the whole data if the chunk completes it, else None."""
+        """Store a chunk in `parts`; return the joined data, or None if chunks are still missing."""
         if parts.chunks and chunk.count != parts.count:
             raise DecodeError(
                 "bad-field",

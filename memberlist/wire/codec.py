@@ -148,7 +148,7 @@ def intern(node: Node) -> Node:
 
 
 def encode_alive(node: Node) -> bytes:
-    """Encode `node` as an alive message, regardless of its state; cache it in `node.wire`.
+    """Encode `node` as an alive message, whatever its state; cache the result in `node.wire`.
 
     Raises:
         ValueError: The incarnation does not fit in 32 unsigned bits, the port does not fit in 16,
@@ -453,7 +453,7 @@ def encode_ping(sequence: int, node: str, source: Address | None, source_name: s
 
 
 def encode_ping_from(source: SourceFields, sequence: int, node: str) -> bytes:
-    """Encode a ping to the member `node`; `source` is the sender's `source_fields` result."""
+    """Encode a ping to the member `node`; `source` is a return value of `source_fields`."""
     count, fields = source
     number = _PACK_U32(0xCE, sequence) if sequence > U16_MAX else encode_uint(sequence)
     return _ping_head(node, count) + number + fields
@@ -545,7 +545,7 @@ def _source(fields: Fields) -> Address | None:
 
 
 def encode_indirect_ping(message: IndirectPing) -> bytes:
-    """Encode an indirect ping, omitting the source fields if there is no source."""
+    """Encode an indirect ping; the sender's address and name are omitted as in `encode_ping`."""
     count, source = source_fields(message.source, message.source_name)
     return b"".join(
         (

@@ -184,9 +184,10 @@ _Head: TypeAlias = tuple[int, int, int]
 def _head(first: int) -> _Head:
     """Describe the msgpack type whose first byte is `first`.
 
-    The result is the size of the length field in bytes (-1 for an invalid type byte), the fixed
-    size of the contents in bytes, and the number of nested values. For an array or a map with a
-    length field, the number of nested values is per element: 1 for an array and 2 for a map.
+    The result is a tuple of three numbers: the size of the length field in bytes (-1 for an invalid
+    type byte), the fixed size of the contents in bytes, and the number of nested values. For an
+    array or a map with a length field, the number of nested values is per element: 1 for an array
+    and 2 for a map.
     """
     if first < 0x80 or first >= 0xE0:
         return 0, 0, 0
@@ -240,8 +241,8 @@ class Extent:
         """Return the size of the first value in `buffer`, or 0 if that value is incomplete.
 
         Raises:
-            DecodeError: `malformed`, or `too-large` as soon as a declared length or element count
-                shows that the value exceeds the size limit.
+            DecodeError: `malformed` for an invalid type byte. `too-large` is raised as soon as a
+                declared length or element count shows that the value exceeds the size limit.
         """
         at, missing, limit = self.seen, self._missing, self._limit
         available = len(buffer)
