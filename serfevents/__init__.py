@@ -7,8 +7,8 @@ memberlist calls. For `SerfEvents`, the common contract of Shoal's state machine
 1. *Inputs* change state, take `now` as their last positional argument and return None or a
    handle, such as a query's number. Read-only methods and properties have no side effects. `poll`
    removes and returns one output.
-2. After every input, or a batch of inputs, call `poll` until it returns None. Polling late delays
-   outputs but never loses them.
+2. After every input, or a batch of inputs, call `poll` until it returns None. If you poll late,
+   outputs are delayed but never lost.
 3. `next_timeout` returns the next deadline. Call `handle_timeout` at that deadline. An early call
    does nothing, and a late call fires each due timer only once.
 4. `now` is in seconds on any monotonic clock; if `now` decreases, the highest earlier value is used

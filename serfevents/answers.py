@@ -143,8 +143,8 @@ class Answers:
         buffer: The IDs of recently received queries, for duplicate detection.
         queries: The component to which responses to this member's own queries are delivered.
         internal: The handlers of Serf's internal queries, by query name without the `_serf_`
-            prefix. Each handler is called with the number that this member assigned to the query
-            (its local number), and with the query.
+            prefix. Each handler is called as `handler(number, query)`, where `number` is the local
+            number that this member assigned to the query.
     """
 
     __slots__ = ("_core", "_pending", "_roster", "buffer", "internal", "queries")
@@ -165,7 +165,9 @@ class Answers:
         return len(self._pending)
 
     def receive(self, payload: bytes, source: Source) -> bool:
-        """Process and re-gossip a received query; return False if it is a duplicate or is dropped.
+        """Process a received query; return False if the query is a duplicate or is dropped.
+
+        A new query is also gossiped to other members, unless it has `FLAG_NO_BROADCAST`.
 
         Raises:
             DecodeError: `payload` is malformed.
@@ -266,7 +268,7 @@ class Answers:
         return query.query
 
     def respond(self, number: int, payload: bytes) -> None:
-        """Send `payload` as the only response to the received query with the local `number`.
+        """Send `payload` as the response to the received query whose local number is `number`.
 
         Raises:
             UnknownQuery: The query is unknown, already has a response, or has expired.
@@ -296,7 +298,7 @@ class Answers:
             self._core.stats.reject("answer-too-large")
 
     def size_of(self, query: Query, payload: bytes) -> int:
-        """Return the encoded size, in bytes, of a response to `query` that carries `payload`."""
+        """Return the size in bytes of `payload` when it is encoded as a response to `query`."""
         return len(self._encode(query, 0, payload))
 
     def _encode(self, query: Query, flags: int, payload: bytes) -> bytes:

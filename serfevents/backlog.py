@@ -38,8 +38,8 @@ class Backlog:
 
     Attributes:
         queued: The Lamport time of each queued broadcast, by broadcast number, oldest first.
-        expired: The numbers of the queued broadcasts that every member would now reject, because
-            their Lamport time is too old.
+        expired: The numbers of the queued broadcasts whose Lamport time has fallen out of this
+            member's duplicate-detection window.
     """
 
     __slots__ = ("_slots", "_window", "expired", "queued")

@@ -1,8 +1,8 @@
 """Coalesce member changes and user events that occur in quick succession.
 
-If coalescing is enabled, this module buffers member changes, and user events that allow coalescing,
-during a time window. When the window closes, the module reports only the newest change of each
-member, and the newest events of each name.
+If coalescing is enabled, this module buffers member changes and user events during a time window. A
+user event is buffered only if its sender allowed coalescing. When the window closes, the module
+reports only the newest change of each member, and the newest events of each name.
 
 The window closes when nothing has arrived for `Config.quiescent_period`, or when
 `Config.coalesce_period` has passed since the window opened. For user events, the settings are

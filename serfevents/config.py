@@ -82,18 +82,21 @@ class Config:
         pending_queries_max: Maximum number of received queries that await this member's response;
             the oldest queries are evicted first.
         direct_query_max: Maximum number of recipients of a query with `broadcast=False`.
-        reap_interval: Interval between checks for failed and left members to remove.
-        reconnect_interval: Interval between attempts to contact a failed member; 0 disables the
-            attempts.
+        reap_interval: Interval between checks for members whose `reconnect_timeout` or
+            `tombstone_timeout` has expired.
+        reconnect_interval: Interval at which this member may try to contact one failed member; 0
+            disables the attempts. The probability of an attempt is the number of failed members
+            divided by the number of alive or leaving members.
         reconnect_timeout: How long a failed member stays in the member list, and is eligible for
             reconnection attempts.
         tombstone_timeout: How long a member that left stays in the member list.
-        recent_intent_timeout: How long a join or leave intent about an unknown member is stored.
+        recent_intent_timeout: How long an intent (a message that announces a join or a leave) is
+            stored if the intent refers to an unknown member.
         recent_intents_max: Maximum number of stored intents about unknown members; the oldest
             intents are evicted first.
-        members_max: Maximum number of known members. At the limit, a new member replaces the oldest
-            failed member or, if none has failed, the oldest left member. If no member has failed or
-            left, the new member is rejected.
+        members_max: Maximum number of known members. At the limit, a new member replaces the member
+            that failed earliest or, if none has failed, the member that left earliest. If no member
+            has failed or left, the new member is rejected.
         flap_timeout: A member that rejoins within this time after failing is counted as flapping.
         broadcast_timeout: Maximum time to wait for this member's leave intent to be sent.
         leave_propagate_delay: Time to wait after memberlist's leave has completed, so that the
@@ -101,8 +104,8 @@ class Config:
         queue_depth_max: Maximum number of queued broadcasts of one kind (intents, queries, events).
             At the limit, this member's new events, broadcast queries and `force_leave` calls are
             rejected with `QueueFull`, and other members' messages are not forwarded.
-        queue_depth_min: If not 0, `queue_depth_max` is ignored, and the queue limit is the larger
-            of this value and twice the number of members.
+        queue_depth_min: If this value is not 0, `queue_depth_max` is ignored, and the queue limit
+            is the larger of this value and twice the number of members.
         coalesce_period: Maximum time for which membership changes are coalesced; 0 reports each
             change immediately.
         quiescent_period: Coalesced changes are reported before `coalesce_period` ends if no change
@@ -111,15 +114,15 @@ class Config:
         user_quiescent_period: Like `quiescent_period`, for user events that allow coalescing.
         coalesced_max: Maximum number of member changes, or of user events, that are buffered for
             coalescing. At the limit, the buffered changes or events are reported immediately.
-        name_conflict_vote: Whether to let the cluster vote on which member keeps the name if
-            another member claims this member's name.
+        name_conflict_vote: Whether to start a vote when another member claims this member's name.
+            If this member loses the vote, its state machine stops.
         remember_interval: Interval at which the Lamport clocks are saved to the snapshot. A
             `Remember` effect is emitted only for a clock that has advanced.
         snapshot: Whether to emit `Remember` effects, which carry the records for the snapshot file.
         state_size_max: Maximum size of a peer's push/pull state; a larger state is rejected.
         ltime_jump_max: Maximum amount by which a received Lamport time may exceed the local clock.
-            A message with a larger time is rejected, because a few such jumps would advance every
-            member's clock to its 64-bit maximum.
+            A message with a larger time is rejected. Without this limit, one message could advance
+            every member's clock to its 64-bit maximum.
         recent_payloads_max: Maximum number of recently received gossip messages that are kept to
             detect duplicates without decoding them.
         counted_names_max: Maximum number of distinct event names, and of distinct query names, that

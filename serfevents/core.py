@@ -165,7 +165,10 @@ class Core:
             raise QueueFull(f"{_PLURAL[kind]} in flight", window)
 
     def rounds(self, count: int) -> float:
-        """Return the seconds that `count` x ceil(log10(`member_count` + 1)) gossip rounds take."""
+        """Return the duration of `count` x ceil(log10(`member_count` + 1)) gossip rounds.
+
+        The duration is in seconds.
+        """
         return count * self.config.gossip_interval * math.ceil(math.log10(self.member_count + 1))
 
     def still_gossiped(self, kind: Kind, ltime: int) -> None:
