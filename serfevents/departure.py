@@ -2,6 +2,7 @@
 
 1. Gossip the leave intent (the message that announces the leave) for at most `broadcast_timeout`.
 2. Finish gossiping the events and queries that the local application has already submitted.
+   This step also has a timeout; see `DRAIN_ROUNDS`.
 3. Leave the membership layer (memberlist).
 4. Wait `leave_propagate_delay` for the leave to propagate.
 

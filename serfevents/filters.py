@@ -40,7 +40,9 @@ _Filter: TypeAlias = Callable[[str, Mapping[str, str]], tuple[bool, int]]
 
 
 def encode_filters(nodes: Iterable[str], tags: Mapping[str, str]) -> tuple[bytes, ...]:
-    """Return the encoded query filters for the member names `nodes` and the expressions `tags`.
+    """Return the encoded filters of a query.
+
+    `nodes` lists member names, and `tags` maps tag names to regular expressions.
 
     Raises:
         InvalidExpression: An expression for a tag is invalid, or the expressions are too large in

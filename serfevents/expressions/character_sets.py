@@ -72,7 +72,10 @@ class NamedClass:
     negated: bool = False
 
     def accepts(self, codes: tuple[int, ...]) -> bool:
-        """Return whether the class matches a character, given the character's case variants."""
+        """Return whether the class matches a character.
+
+        `codes` holds the character's code point, and also its case variants if case is ignored.
+        """
         return any(map(self._holds, codes)) is not self.negated
 
     def _holds(self, code: int) -> bool:
@@ -86,8 +89,8 @@ class NamedClass:
 def unicode_class(name: str, *, negated: bool) -> NamedClass | None:
     """Return the class for a Unicode category (such as `L` or `Lu`), a script, or `Any`.
 
-    Names are case-sensitive and have no long forms, as in Go up to 1.24 and in RE2. The result is
-    None if there is no such class.
+    As in RE2 and in Go up to 1.24, names are case-sensitive, and long category names such as
+    `Letter` are not supported. The result is None if there is no such class.
     """
     if name == "Any":
         return NamedClass(ranges=EVERYTHING, negated=negated)

@@ -1,7 +1,7 @@
 r"""A parser that compiles Go's (RE2's) regular expression syntax into lists of instructions.
 
-The parser accepts the same expressions as Go, with two exceptions: the size limit in program.py is
-lower than Go's, and two groups must not have the same name.
+The parser follows the syntax of Go 1.24, with two exceptions: the size limit in program.py is lower
+than Go's, and two groups must not have the same name.
 
 Each rejection raises `InvalidExpression` with a `reason` identifier. The parser does no matching.
 The parser reads an expression in one pass with an explicit stack, so deep nesting cannot exhaust
@@ -389,14 +389,15 @@ class _Parser:
 
 
 def parse_expression(expression: str) -> Fragment:
-    """Compile a regular expression in Go's syntax into a fragment of matching instructions.
+    """Compile a regular expression in Go's syntax, and return its instructions as a `Fragment`.
 
     Args:
-        expression: The expression's text, in which surrogates represent invalid UTF-8 bytes.
+        expression: The expression's text. Surrogates represent invalid UTF-8 bytes, and are
+            rejected.
 
     Raises:
-        InvalidExpression: The expression is invalid in Go, or compiles to more than `SIZE_MAX`
-            instructions.
+        InvalidExpression: The expression is invalid in Go, repeats a group name, or compiles to
+            more than `SIZE_MAX` instructions.
 
     Complexity: O(length), plus O(`SIZE_MAX`) for each level of nesting.
     """

@@ -1,4 +1,4 @@
-"""Unicode 15 tables for regular expressions: each code point's category, script, case variants.
+"""Unicode 15 tables with the category, the script and the case variants of each code point.
 
 Python's `unicodedata` has no scripts, and its version depends on the Python version. All members of
 a cluster must agree on what a filter matches, so this module has its own packed tables. Two tables
@@ -57,7 +57,7 @@ def category(code: int) -> str:
 
 
 def script(code: int) -> str:
-    """Return the script of a code point, such as `Greek`; empty where unassigned."""
+    """Return the script of a code point, such as `Greek`; "" if the code point has no script."""
     return _look_up(code, *_scripts())
 
 
