@@ -86,7 +86,7 @@ def _ending(bits: int, count: int, width: int, high: int, code: int) -> bytes:
 
 
 def decompress(data: bytes, limit: int) -> bytes:  # noqa: C901 - a call per code doubles it
-    """Decompress `data` and return the result, whose size must not exceed `limit` bytes.
+    """Return the decompressed `data`; fail if the result exceeds `limit` bytes.
 
     Raises:
         DecodeError: The reason is `truncated` (no end code), `bad-compression` (a code that is not

@@ -1,4 +1,4 @@
-"""A bounded cache of decoded messages, because most messages arrive many times."""
+"""A bounded cache that avoids decoding a gossip message again each time it arrives."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""The wire messages as plain objects, one class per type; an alive message is a `Node`.
+"""The wire messages as plain objects, with one class per message type.
+
+The alive message is an exception: it is represented by the `Node` that it announces.
 
 This module neither encodes messages (see codec.py) nor handles them (see inbox.py and exchange.py).
 The codec maps the attribute names to the field names of HashiCorp's wire format.
@@ -72,7 +74,7 @@ class Ping(Message):
 
     Attributes:
         sequence: The sequence number (u32), which the prober chooses and the response repeats.
-        node: Name of the member that is probed; empty matches any receiver.
+        node: Name of the member that is probed. If the name is empty, any receiver responds.
         source: The address for the response; None means the packet's source.
         source_name: Name of the prober, empty if not given.
     """
@@ -96,7 +98,7 @@ class IndirectPing(Message):
     """A request to ping a member on the sender's behalf.
 
     Attributes:
-        sequence: The prober's sequence number (u32), which the ack or nack to the prober repeats.
+        sequence: The prober's sequence number (u32). The response (an ack or a nack) repeats it.
         node: Name of the member to ping.
         target: The address of the member to ping; port 0 means the port on which the receiver of
             this request listens.
@@ -153,7 +155,10 @@ class Nack(Message):
 
 
 class Suspect(Message):
-    """A message in which the member `sender` suspects the member `node` at `incarnation`."""
+    """A message in which the member `sender` reports that it suspects the member `node`.
+
+    `incarnation` is the incarnation number of `node` to which the suspicion applies.
+    """
 
     __slots__ = __match_args__ = ("incarnation", "node", "sender")
 
@@ -164,9 +169,10 @@ class Suspect(Message):
 
 
 class Dead(Message):
-    """A message in which `sender` declares `node` dead at `incarnation`.
+    """A message in which `sender` declares `node` dead.
 
-    If `sender` equals `node`, the message announces that the member is leaving.
+    `incarnation` is the incarnation number of `node` to which the message applies. If `sender`
+    equals `node`, the message announces that the member is leaving.
     """
 
     __slots__ = __match_args__ = ("incarnation", "node", "sender")

@@ -1,13 +1,13 @@
-"""The layers of a datagram: label, encryption, checksum, compression, compound.
+"""The layers of a datagram: label, encryption, checksum, compression and compound messages.
 
 The outer layers are the label, encryption and CRC, in that order. Inside them, compressed and
 compound messages may be nested in any order. This module does not interpret the innermost messages,
 which codec.py decodes.
 
 Decoding tolerates differences between peers: a CRC is always optional, and the complete parts of a
-truncated compound message are still read. Decoding is stricter than in Go's memberlist in two ways.
-First, the nesting depth, the number of parts and the decompressed size are limited. Second, a whole
-packet is rejected if it contains no message, or if a compound or compressed message inside it
+truncated compound message are still read. Decoding is stricter than in Go's memberlist 0.2.2 in two
+ways. First, the nesting depth, the number of parts and the decompressed size are limited. Second, a
+whole packet is rejected if it contains no message, or if a compound or compressed message inside it
 cannot be decoded.
 
 Source: memberlist `net.go`, `label.go`, `util.go`.
@@ -147,8 +147,8 @@ class PacketCodec:
         """Return the message inside a datagram, without label, encryption and CRC.
 
         Raises:
-            DecodeError: The reason is `empty`, `label`, `crc` or `decrypt`. The reason is also
-                `decrypt` if the packet is unencrypted and encryption is required.
+            DecodeError: The reason is `empty`, `label`, `crc` or `decrypt`. `decrypt` also covers
+                an unencrypted packet when encryption is required.
         """
         if data and data[0] < _HAS_CRC and not self._header and not self._ring:
             return data

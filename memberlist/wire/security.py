@@ -148,7 +148,7 @@ class Keyring:
 
         Raises:
             DecodeError: No key decrypts `data`, or `data` is too short or has an unknown encryption
-                version (reason `decrypt`).
+                version. The reason is `decrypt` in all these cases.
         """
         version = data[0] if data else -1
         minimum = ENCRYPTION_OVERHEAD.get(version)

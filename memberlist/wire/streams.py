@@ -5,13 +5,13 @@ incrementally. The layers are, outermost first: the label (sent only by the side
 stream), one encrypted frame, compression, and the message. All layers except the message are
 optional. The module is independent of sockets, deadlines and the meaning of messages.
 
-Bytes after the message are ignored, as in Go. A push/pull entry with an invalid name, address,
-versions or state is skipped and counted. Members that run Go's memberlist forward such records, so
-rejecting every exchange that contains one would stop the cluster's anti-entropy. A push/pull with
-more than `REFUSED_MAX` invalid entries is rejected.
+Bytes after the message are ignored, as in Go. A push/pull message has one entry per member. An
+entry with an invalid name, address, version list or state is skipped and counted. Members that run
+Go's memberlist forward such entries, so rejecting every exchange that contains one would stop the
+cluster's anti-entropy. A push/pull with more than `REFUSED_MAX` invalid entries is rejected.
 
-Decoding is stricter than in Go's memberlist: headers and entries have a size limit, and a negative
-count is rejected.
+Decoding is stricter than in Go's memberlist 0.2.2: headers and entries have a size limit, and a
+header that declares a negative length or number of members is rejected.
 
 Source: memberlist `net.go`.
 """
@@ -349,10 +349,10 @@ class StreamDecoder:
         """Decode all buffered push/pull entries but the last, by splitting at `NODE_STATE_PREFIX`.
 
         A resulting piece is a whole entry if it is in the cache or decodes without leftover bytes.
-        Splitting can fail in two cases: an entry's metadata contains the prefix, or an entry's
-        fields are not in alphabetical order. A piece may then be part of an entry, or more than one
-        entry. From the first piece that is not a whole entry, `_take_value` reads the entries one
-        by one.
+        Splitting fails if an entry contains the prefix, for example in its metadata. It also fails
+        if an entry does not start with the prefix, for example because its fields are not in
+        alphabetical order. A piece may then be part of an entry, or more than one entry. From the
+        first piece that is not a whole entry, `_take_value` reads the entries one by one.
         """
         first, *pieces = bytes(self._buffer).split(NODE_STATE_PREFIX, self._nodes_missing)
         if first or not pieces:
