@@ -15,8 +15,8 @@ class Stats:
     Attributes:
         messages_received: The number of Serf messages received. `bytes_received` is their total
             size.
-        messages_sent: The number of Serf messages sent, both broadcasts and direct replies.
-            `bytes_sent` is their total size.
+        messages_sent: The number of Serf messages sent, both broadcasts and direct replies. A
+            broadcast counts once, when it is queued. `bytes_sent` is their total size.
         duplicates: The number of received messages that this member had already processed.
             Duplicates are normal, because gossip delivers each message many times.
         events: User events delivered. `event_names` counts them by name.
@@ -30,11 +30,12 @@ class Stats:
             finished.
         relayed: Other members' responses that this member relayed.
         member_join: Members that joined. `member_update`, `member_left`, `member_failed` and
-            `member_reap` count the members that were updated, left, failed, or were removed from
-            the member list, respectively.
+            `member_reap` count member updates, graceful leaves, failures, and removals from the
+            member list.
         member_flap: Members that rejoined within `Config.flap_timeout` after failing.
-        refutations: The number of join intents that this member broadcast to refute a claim about
-            itself. The claim is a leave intent, or a newer status time in a peer's push/pull state.
+        refutations: How often this member broadcast a join intent to correct its status at its
+            peers. This happens after a false leave intent, or when a peer's push/pull state has a
+            later Lamport time for this member's status.
         rejected: Maps each rejection reason to the number of received messages, or parts of
             messages, that were rejected for that reason. It also counts messages that could not be
             forwarded (`queue-full`), and responses to internal queries that could not be sent

@@ -1,8 +1,8 @@
 """The snapshot file for crash recovery: the lines to append, and when to compact the file.
 
 `Snapshot` tracks the alive members and Lamport clocks that the file records, and the file size at
-which compaction is due. It opens no files: it returns the bytes to append and the bytes to replace
-the file with, and the driver writes them.
+which compaction is due. `Snapshot` does no I/O. Its methods return the lines to append and the
+content of the compacted file, and the driver writes those bytes.
 
 A driver must follow these steps:
 
@@ -137,10 +137,10 @@ class Snapshot:
     def append(self, record: Record) -> bytes:
         """Return the line to append to the file for `record`, or `b""` if no line is needed.
 
-        As in Serf, only `Clock` records are written after a `Leave`, so that a restarted member
-        does not rejoin. An `Alive` or `NotAlive` record that cannot be encoded as a line is
-        omitted, and counted in `unwritable`. No exception is raised in that case, because the name
-        and address came from a peer.
+        As in Serf, only `Clock` records are written after a `Leave`. This prevents a rejoin after a
+        restart, unless `rejoin_after_leave` is set. An `Alive` or `NotAlive` record that cannot be
+        encoded as a line is omitted, and counted in `unwritable`. No exception is raised in that
+        case, because the name and address came from a peer.
 
         Raises:
             ValueError: A Lamport time exceeds 64 bits.

@@ -70,7 +70,8 @@ class Cluster(Network):
             keyrings survive a crash.
         invariants: The invariant checker; None if checks are disabled.
         on_event: Called with a member's name and each event of that member, after the event was
-            recorded. The callback may call the cluster's methods.
+            recorded. The callback may call the cluster's methods, but must not crash the member
+            that emitted the event.
     """
 
     def __init__(
@@ -108,7 +109,8 @@ class Cluster(Network):
                 empty sequence disables encryption.
             buffer: Maximum number of packets buffered for a paused member; further packets are
                 lost.
-            check: Whether to check invariants at every step.
+            check: Whether to check invariants at every step, which is one input to one state
+                machine.
             check_every: The number of steps between calls of a state machine's `check_invariants`;
                 0 disables the calls.
         """
@@ -398,8 +400,8 @@ class Cluster(Network):
     def fire(self, name: str, event: str, payload: bytes, *, coalesce: bool = True) -> int:
         """Send a user event from member `name`, and return the event's Lamport time.
 
-        The event is recorded in `fired`, so that `check_delivery` can verify its delivery. A paused
-        member sends the event when it resumes, and the result is 0.
+        The event is recorded in `fired`, so that `check_delivery` can verify its delivery. If the
+        member is paused, this method returns 0, and the member sends the event when it resumes.
         """
         if self._deferred(name, partial(self.fire, name, event, payload, coalesce=coalesce)):
             return 0
@@ -414,7 +416,8 @@ class Cluster(Network):
         """Send a query from the member `name`, and return the query's number.
 
         If checks are enabled, the simulation later verifies that the query finishes by its
-        deadline. A paused member sends the query when it resumes, and the result is 0.
+        deadline. If the member is paused, this method returns 0, and the member sends the query
+        when it resumes.
 
         The options are the same as for `SerfEvents.query`.
         """
