@@ -3,8 +3,8 @@
 The stages are: install the new key, make it the primary key, and remove the old keys. After each
 stage, the rotation lists all members' keys to verify that the stage took effect. The new key is
 used only once every member has it, and an old key is removed only once no member encrypts with it.
-A failed member that recovers later would lack the new key, so the rotation stops if any member is
-listed as failed when the first or the second stage is verified. A stopped rotation reports its
+A failed member that recovers later would lack the new key. The verification of the first two stages
+therefore stops the rotation if any member is listed as failed. A stopped rotation reports its
 progress, and any member can run the rotation again.
 
 Source: the procedure of Serf's and Consul's manuals (install, use, remove), plus the verification
@@ -141,7 +141,7 @@ class KeyRotation:
 
 
 def _fault(rotation: Rotation, result: KeysAnswered) -> str:
-    """Return why the keys listed in `result` fail the rotation's current verification stage.
+    """Check the key list in `result`, and return an error message if the verification fails.
 
     Return "" if the verification succeeds, or if the current stage is not a verification.
     """
@@ -174,7 +174,7 @@ def _is_key(text: str) -> bool:
 
 
 def _advanced(rotation: Rotation, result: KeysAnswered) -> Rotation:
-    """Return a copy of `rotation` that describes the step after the completed step.
+    """Return a copy of `rotation` that is advanced to the next step.
 
     The `REMOVE` stage has one step for each old key.
     """

@@ -281,7 +281,7 @@ class SerfEvents:
 
     @property
     def default_query_timeout(self) -> float:
-        """How long a query stays open if no `timeout` is given, in seconds."""
+        """The timeout in seconds that `query` uses if no `timeout` is given."""
         return self._queries.default_timeout
 
     @property
@@ -298,11 +298,11 @@ class SerfEvents:
     def obsolete_broadcasts(self) -> tuple[int, ...]:
         """The `Broadcast.number` of each broadcast that the caller should stop gossiping.
 
-        Call `broadcast_finished` for each cancelled broadcast. A broadcast is obsolete if it is too
-        old for any member to accept. While this member has no alive or leaving peers, the
-        broadcasts of its finished queries and of other members' queries are obsolete too. If this
-        member has no peers and no join is in progress, all event broadcasts except the newest
-        `EVENTS_KEPT_ALONE` are also obsolete.
+        Call `broadcast_finished` for each cancelled broadcast. A broadcast is obsolete if its
+        Lamport time has fallen out of this member's duplicate-detection window. While this member
+        has no alive or leaving peers, the broadcasts of its finished queries and of other members'
+        queries are obsolete too. If this member has no peers and no join is in progress, all event
+        broadcasts except the newest `EVENTS_KEPT_ALONE` are also obsolete.
         """
         core = self._core
         events, queries = core.backlogs.values()  # hot path: hashing an enum is slow
@@ -331,7 +331,7 @@ class SerfEvents:
     # --- outputs and time --------------------------------------------------------------------
 
     def poll(self) -> Output | None:
-        """Return the oldest pending output, or None. The call has no other side effects."""
+        """Remove and return the oldest pending output, or None. The call has no other side effects."""
         outputs = self._core.outputs
         return outputs.popleft() if outputs else None
 
@@ -343,7 +343,7 @@ class SerfEvents:
         return self._core.timers.next()
 
     def handle_timeout(self, now: float) -> None:
-        """Fire each timer that is due at `now` once; do nothing if no timer is due."""
+        """Fire the timers that are due at `now`. However late the call is, each fires only once."""
         self._advance(now)
         if self._over:
             return
@@ -388,7 +388,8 @@ class SerfEvents:
         """Merge a peer's push/pull state; `join` is true if the exchange was part of a join.
 
         Member statuses and user events have separate Lamport clocks, and are validated separately.
-        If the statuses are rejected with `ltime-too-far`, the valid events are still merged.
+        If the statuses are rejected because their Lamport time is too far ahead of the local clock
+        (`ltime-too-far`), the valid events are still merged.
         """
         check_bytes(state, "state")
         self._advance(now)
@@ -471,9 +472,9 @@ class SerfEvents:
 
         Args:
             now: The current time.
-            ignore_old: Whether to ignore the user events in the push/pull states that are merged
-                with `join=True` between this call and `join_ended`. Those events were fired before
-                the join.
+            ignore_old: Whether to ignore the user events that were fired before the join. Such
+                events arrive in the states that are passed to `merge` with `join=True`. The option
+                applies until `join_ended` is called.
         """
         if self._enter(now):
             self._ignore_old = ignore_old
@@ -614,7 +615,10 @@ class SerfEvents:
         self._at(now, lambda: self._answers.respond(number, payload))
 
     def set_tags(self, tags: Mapping[str, str], now: float) -> None:
-        """Replace this member's tags. Outputs: `MembersChanged` (if changed), `UpdateMeta`."""
+        """Replace this member's tags.
+
+        Outputs: `UpdateMeta`, and also `MembersChanged` if the new tags differ from the old tags.
+        """
         self._require_staying()
         meta = encode_tags(tags, self.config.protocol_version)
         self._advance(now)
@@ -709,8 +713,9 @@ class SerfEvents:
     def rotate_keys(self, rotation: bytes | Rotation, now: float) -> None:
         """Replace all gossip encryption keys with one key, verifying each stage on every member.
 
-        Outputs: `RotationAdvanced` after each stage. `RotationStopped` ends the rotation early, for
-        example if a stage fails, or if a member is listed as failed when the new key is verified.
+        Outputs: `RotationAdvanced` after each stage. `RotationStopped` reports that the rotation
+        ended early. That happens, for example, if a stage fails, or if a member is listed as failed
+        when the new key is verified.
 
         Args:
             rotation: The new key, or a stopped rotation. Members may have joined since that
@@ -817,4 +822,4 @@ def _after(ltime: int) -> int:
 
 
 def _answer_nothing(_: int, __: Query) -> None:
-    """Handle a `_serf_ping` query, which gets an acknowledgement but no response."""
+    """Handle a `_serf_ping` query, which may get an acknowledgement but never gets a response."""

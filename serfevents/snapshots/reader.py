@@ -1,8 +1,8 @@
 """Parse a snapshot file incrementally, skipping malformed lines.
 
-The reader applies the lines in order to recover the state, and reports the lines that it skips. It
-does no file I/O: the caller passes in bytes as it reads them. The reader never raises for malformed
-content, and `LINE_MAX` and `MEMBERS_MAX` bound its memory use.
+The reader recovers the state by applying the lines in file order, and reports the skipped lines.
+The reader does no file I/O: the caller reads the file and passes in the bytes. The reader never
+raises for malformed content, and `LINE_MAX` and `MEMBERS_MAX` bound its memory use.
 
 If a crash left an incomplete last line, the reader ignores everything after the last line break.
 Truncate the file at `Restored.end` before appending. A damaged line in the middle is skipped, as in
