@@ -331,7 +331,7 @@ class SerfEvents:
     # --- outputs and time --------------------------------------------------------------------
 
     def poll(self) -> Output | None:
-        """Remove and return the oldest pending output, or None. The call has no other side effects."""
+        """Remove and return the oldest pending output; return None if there is none."""
         outputs = self._core.outputs
         return outputs.popleft() if outputs else None
 
