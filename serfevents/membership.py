@@ -2,18 +2,19 @@
 
 This module owns every change of a member's status. An intent is a gossiped message that announces a
 join or a leave. An intent takes effect if it has a later Lamport time than every known intent about
-the same member. Intents about unknown members are stored for a limited time. The module is
-independent of user events and queries.
+the same member. However, a member that is not leaving refutes a leave intent about itself. Intents
+about unknown members are stored for a limited time. The module is independent of user events and
+queries.
 
 Deviations from Serf:
-- a member is marked as left when memberlist reports a leave, even without a leave intent;
-- if a join intent and a leave intent have the same Lamport time, the join wins regardless of
-  arrival order, so that all members converge (`roster.Entry.evidence` records which kinds of intent
-  have that time);
-- if a member is pruned (`force_leave` with `prune`) while its status is leaving, a timer removes it
-  from the member table later, whereas Serf sleeps with its lock held;
-- this member broadcasts a new join intent if a peer's push/pull state lists this member with a
-  Lamport time later than the time of its latest intent.
+- A member is marked as left when memberlist reports a leave, even without a leave intent.
+- If a join intent and a leave intent have the same Lamport time, the join wins regardless of
+  arrival order, so that all members converge. `roster.Entry.evidence` records which kinds of intent
+  were seen with that time.
+- If a member is pruned (`force_leave` with `prune`) while its status is leaving, a timer removes
+  the member after a delay. Serf implements that delay by sleeping with its lock held.
+- A peer's push/pull state can list this member with a Lamport time that is later than this member's
+  own latest intent. This member then broadcasts a new join intent.
 
 Source: serf/serf.go handleNodeJoin, handleNodeLeave, handleNodeJoinIntent, handleNodeLeaveIntent,
 handlePrune, reap, reconnect; serf/delegate.go MergeRemoteState.
@@ -176,7 +177,7 @@ class Membership:
         self._changed(Change.LEAVE, entry.member)
 
     def _remember_gone(self, entry: Entry) -> None:
-        """Record a member's departure, update the snapshot, and stop awaiting its responses."""
+        """Record a member's departure, update the snapshot, and stop queries from waiting for it."""
         core = self._core
         entry.gone_at = core.now
         core.remember(NotAlive(entry.member.name))

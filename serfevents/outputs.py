@@ -104,7 +104,10 @@ class ChangeKeyring:
 
 @frozen
 class Reconnect:
-    """Try to contact a failed member with memberlist's `look_for`; no result need be reported."""
+    """Try to contact a failed member with memberlist's `look_for`.
+
+    The caller does not have to report the result.
+    """
 
     name: str
     address: Address
@@ -171,7 +174,9 @@ class MembersChanged:
 
 @frozen
 class NameConflictSeen:
-    """A known member's name was announced from a different address, so two members may share it.
+    """A known member's name was announced from a different address.
+
+    Two members might be using the same name.
 
     Attributes:
         name: The disputed name.
@@ -410,8 +415,8 @@ class PayloadRejected:
     """A received Serf message, or a part of one, was dropped.
 
     Attributes:
-        source: The sender, normally the `source` argument of the input that delivered the payload;
-            None if unknown.
+        source: The sender, or None if unknown. This is normally the `source` argument that the
+            caller passed with the payload.
         reason: A stable identifier of the cause, under which `SerfEvents.stats.rejected` counts the
             rejection.
         detail: A human-readable explanation.

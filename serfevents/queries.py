@@ -422,7 +422,7 @@ def check_filter_arguments(nodes: Iterable[str] | None, tags: Mapping[str, str])
     """Return the names in a node filter, or an empty tuple if there is no node filter.
 
     Warns:
-        FutureWarning: `nodes` or a tag expression is empty, so that filter excludes no member.
+        FutureWarning: `nodes` or a tag expression is empty. An empty filter matches every member.
 
     Raises:
         TypeError: `tags` or `nodes` contain anything but strings, or `nodes` is a single string.

@@ -1,9 +1,9 @@
 """The state that is persisted across restarts, as individual records.
 
-This module defines the records, and `Recovered`, the state that results from applying them in
-order. The module is independent of files. The state machine emits `Remember(record)`, and
-`serfevents.snapshots` converts records to and from lines of Serf's snapshot file. After a restart,
-the new state machine receives the recovered state.
+This module defines the records and the class `Recovered`, which holds the result of applying the
+records in order. The module is independent of files. The state machine emits `Remember(record)`,
+and `serfevents.snapshots` converts records to and from lines of Serf's snapshot file. After a
+restart, the new state machine receives the recovered state.
 
 Source: serf/snapshot.go.
 """
