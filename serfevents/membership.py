@@ -177,7 +177,7 @@ class Membership:
         self._changed(Change.LEAVE, entry.member)
 
     def _remember_gone(self, entry: Entry) -> None:
-        """Record a member's departure, update the snapshot, and stop queries from waiting for it."""
+        """Record a departure, update the snapshot, and stop queries from waiting for the member."""
         core = self._core
         entry.gone_at = core.now
         core.remember(NotAlive(entry.member.name))
