@@ -1,6 +1,6 @@
 """The wire messages as plain objects, with one class per message type.
 
-The alive message is an exception: it is represented by the `Node` that it announces.
+The alive message has no class here; it is represented by the `Node` that it announces.
 
 This module neither encodes messages (see codec.py) nor handles them (see inbox.py and exchange.py).
 The codec maps the attribute names to the field names of HashiCorp's wire format.
