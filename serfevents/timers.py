@@ -1,4 +1,4 @@
-"""A heap of a state machine's timers; `next_timeout` returns the earliest deadline in the heap.
+"""The timer heap, whose earliest deadline is the result of `SerfEvents.next_timeout`.
 
 This module handles cancellation and the order of equal deadlines. Timers with equal deadlines fire
 in the order in which they were scheduled, so that the same inputs give the same outputs.
@@ -46,7 +46,7 @@ class Timers:
         return timer
 
     def cancel(self, timer: Timer | None) -> None:
-        """Cancel a timer; None, a fired timer and a cancelled timer are ignored."""
+        """Cancel `timer`; do nothing if it is None, has fired or is already cancelled."""
         if timer is None or timer[2] is None:
             return
         timer[2] = timer[3] = None

@@ -1,8 +1,11 @@
-"""User events: gossiped to all members, and delivered at most once, mostly in Lamport time order.
+"""User events, which are gossiped to all members and delivered at most once on each member.
 
-A member that restarts without a snapshot can receive an event again. This module implements the
-event buffer, which is used to detect duplicates and to replay events to new members. The module
-also decides which events are too old to accept. The module does not access the member table.
+A member that restarts without a snapshot can receive an event again. Gossiped events are not sorted
+before delivery, so they can be delivered out of Lamport time order.
+
+This module implements the event buffer, which is used to detect duplicates and to replay events to
+new members. The module also decides which events are too old to accept. The module does not access
+the member table.
 
 Source: serf/serf.go UserEvent, handleUserEvent.
 """
@@ -104,7 +107,7 @@ class EventBuffer:
         return NEW
 
     def mark_replayed(self, event: UserEvent) -> None:
-        """Mark a buffered event as received in a push/pull state exchange, and not gossiped yet."""
+        """Record that a buffered event has arrived in a push/pull, but not yet by gossip."""
         self._slots[event.ltime % self._times].replayed.add((event.name, event.payload))
 
     def take_replayed(self, event: UserEvent) -> bool:
@@ -223,9 +226,10 @@ class UserEvents:
     def replay(self, events: Iterable[UserEvent], source: Source) -> None:
         """Deliver the unseen events from a peer's push/pull state, in Lamport time order.
 
-        An event that is too old is counted in `stats.rejected`, but causes no rejection output,
-        because a peer's buffer may hold many old events. If an event is too large or has an
-        implausible Lamport time, that event is rejected and the remaining events are skipped.
+        An event that is too old is counted in `stats.rejected`, but does not cause a
+        `PayloadRejected` event, because a peer's buffer may hold many old events. If an event is
+        too large, or its Lamport time is too far ahead of the local clock, that event is rejected
+        and the remaining events are skipped.
         """
         core = self._core
         for event in in_ltime_order(events):

@@ -20,8 +20,9 @@ class GossipQueue:
     Within a kind, the broadcasts with the fewest transmissions are sent first, and among those the
     newest broadcast is sent first.
 
-    Broadcasts can therefore arrive out of order even without network faults. Real Serf agents also
-    prefer newer broadcasts, but compare sizes first and send the largest broadcast that fits.
+    Broadcasts can therefore arrive out of order even without network faults. Among broadcasts with
+    equally many transmissions, a real Serf agent instead sends the largest one that fits, and
+    prefers the newest only if the sizes are equal.
     """
 
     __slots__ = ("_entries", "_keys", "_mult")
@@ -39,7 +40,7 @@ class GossipQueue:
         return len(self._entries)
 
     def add(self, broadcast: Broadcast) -> int:
-        """Add a broadcast; return the number of the queued broadcast that it replaces, or 0.
+        """Add a broadcast; return the `number` of the queued broadcast that it replaces, or 0.
 
         A broadcast replaces the queued broadcast that has the same `key`, unless `key` is None.
         """
@@ -52,7 +53,7 @@ class GossipQueue:
         return superseded
 
     def take(self, members: int, room: int) -> tuple[tuple[bytes, ...], list[int]]:
-        """Return the payloads for one packet, and the numbers of the finished broadcasts.
+        """Return the payloads for one packet, and the `number` of each finished broadcast.
 
         A broadcast is finished, and removed from the queue, when it reaches the retransmit limit.
 

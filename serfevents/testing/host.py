@@ -1,6 +1,6 @@
 """The simulated process of one member, which wraps the member's state machine.
 
-A `Host` simulates the process between the network and the state machine. The `Host` holds the
+A `Host` is the layer between the simulated network and the state machine. The `Host` holds the
 member's gossip queue, the peers that the member considers alive, and the message types that the
 member drops. `Network` calls the `Host`, which forwards the calls to the state machine.
 """

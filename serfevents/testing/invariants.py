@@ -45,8 +45,8 @@ class InvariantBroken(AssertionError):
     """An invariant was violated, or the cluster did not converge.
 
     Attributes:
-        rule: A stable identifier of the violated rule. It is one of the rules listed in
-            `Invariants`, or `delivery` or `convergence`, which `Cluster` checks.
+        rule: A stable identifier of the violated rule. `Invariants` lists most of the rules.
+            `Cluster` checks two more: `delivery` and `convergence`.
     """
 
     def __init__(self, rule: str, why: str) -> None:
@@ -79,12 +79,12 @@ class Invariants:
 
     | rule | meaning |
     |---|---|
-    | `exactly-once` | a member delivers no event twice, and no event that its snapshot covers |
+    | `exactly-once` | no member delivers an event twice, even after restarting from its snapshot |
     | `order` | a new event has a higher Lamport time than all events its sender has seen |
     | `clock` | no Lamport clock decreases; the event clock exceeds each delivered event's time |
     | `query` | queries and responses are reported once; each query finishes once, by its deadline |
-    | `status` | a member's changes are reported in a possible order, such as join, then leave |
-    | `rebroadcast` | a member sends an intent about X at most once, plus once each time X joins |
+    | `status` | the changes reported for a member have a valid order, such as join before leave |
+    | `rebroadcast` | a member queues each intent at most once, plus once per join of its subject |
     | `bounded` | the number of outputs for one input is limited (see `OUTPUTS_MAX`) |
     | `busy` | after an input, no deadline is in the past |
     """
@@ -98,8 +98,8 @@ class Invariants:
                 that handled the latest step.
             coalesced: Whether member changes are coalesced. If so, the `status` rule is not
                 checked.
-            events_max: The number of user events that one input is expected to deliver at most.
-                The `bounded` rule adds this number to its limit on outputs.
+            events_max: The maximum number of user events that one input is expected to deliver. The
+                `bounded` rule adds this number to its limit on outputs.
         """
         self._every = every
         self._coalesced = coalesced

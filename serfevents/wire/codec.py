@@ -259,7 +259,10 @@ def decode_key_response(payload: bytes) -> KeyResponse:
 
 
 def _endpoint(address: Address | None, name: str) -> Address:
-    """Return the host and port to encode; `("", 0)` if `address` is None or `(name, 0)`."""
+    """Return the host and port to encode, or `("", 0)` if the member has no IP address.
+
+    A member without an IP address has the address None, or `(name, 0)` if it is addressed by name.
+    """
     return ("", 0) if address is None or address == (name, 0) else address
 
 
