@@ -16,7 +16,8 @@ class Stats:
         messages_received: The number of Serf messages received. `bytes_received` is their total
             size.
         messages_sent: The number of Serf messages sent, both broadcasts and direct replies. A
-            broadcast counts once, when it is queued. `bytes_sent` is their total size.
+            broadcast counts once, when it is queued. `bytes_sent` is the total size of these
+            messages.
         duplicates: The number of received messages that this member had already processed.
             Duplicates are normal, because gossip delivers each message many times.
         events: User events delivered. `event_names` counts them by name.

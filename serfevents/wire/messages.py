@@ -87,7 +87,8 @@ class UserEvent:
         ltime: Lamport time of the event clock.
         name: The event's name, which handlers filter on.
         payload: Application-defined data, which Serf does not interpret.
-        coalesce: Whether a receiver may deliver only the newest event with this name.
+        coalesce: Whether a receiver is allowed to skip this event in favour of a newer event with
+            the same name.
     """
 
     ltime: int
@@ -184,7 +185,7 @@ Filter: TypeAlias = NodeFilter | TagFilter
 
 @frozen
 class ConflictResponse:
-    """A response to a name conflict query: the responder's record of the member with that name.
+    """A response to a name conflict query, with the responder's record for the disputed name.
 
     Attributes:
         name: The name that two members claim; empty if the responder knows no such member.

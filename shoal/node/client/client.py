@@ -119,12 +119,12 @@ class StoreClient:
 
     @property
     def clusters(self) -> frozenset[str]:
-        """The cluster IDs that the live servers advertise, for bootstrapped clusters only."""
+        """The cluster IDs that the live servers advertise, ignoring servers still bootstrapping."""
         tags = (known.server for known in self._servers().values() if known.is_alive)
         return frozenset(tag.cluster for tag in tags if tag.stage not in _BOOTSTRAPPING) - {""}
 
     async def write(self, request: bytes, *, timeout: float | None = None) -> bytes:
-        """Apply a request exactly once, and return the response.
+        """Send a write, and return the response. Retries never apply the write a second time.
 
         Raises:
             OutcomeUnknown: The request may have been applied, or may still be.
@@ -203,7 +203,7 @@ class StoreClient:
         command: tuple[Session, int, bytes],
         until: float,
     ) -> bytes:
-        """Continue a forwarded write whose first attempt did not succeed."""
+        """Continue a write that `forward` sent, after its first attempt did not succeed."""
         if isinstance(outcome, (ConnectionError, Retry)):
             self.repeated += 1
             return await self.repeat(*command, until)
@@ -252,8 +252,9 @@ class StoreClient:
     ) -> Answer:
         """Send a command, and return the response.
 
-        If the servers no longer have the Raft client session, return `Gone` only if the command was
-        certainly not applied. Raise `OutcomeUnknown` if the command may have been applied.
+        The response `Gone` means that the Raft client session has ended, and that the command was
+        not applied. If the session has ended but an earlier attempt may have been applied, raise
+        `OutcomeUnknown` instead.
         """
         try:
             answer, is_lost = await self._send(RequestKind.WRITE, entry, until)
@@ -452,11 +453,11 @@ class StoreClient:
         return self._send_remote(server, kind, data)
 
     def _send_remote(self, server: str, kind: RequestKind, data: bytes) -> Awaitable[Answer]:
-        """Send a request to a server in another process."""
+        """Send a request to another node's server, over a network connection."""
         return self._connections.send(server, self._servers().get(server), kind, data)
 
     async def _send_local(self, local: StoreServer, kind: RequestKind, data: bytes) -> Answer:
-        """Send a request to the server in this process."""
+        """Send a request to this node's own server, without a network connection."""
         future: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
         number = local.submit(kind, data, partial(resolve, future))
         self._pending_local.add(future)
