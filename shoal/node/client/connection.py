@@ -128,7 +128,7 @@ class ClientConnection(FramedConnection):
 
     @property
     def is_open(self) -> bool:
-        """Whether the handshake is complete and the connection has not been closed."""
+        """Whether the connection is established and has not been closed."""
         return self.transport is not None and self._is_open.done() and not self._is_over
 
     def submit(self, kind: RequestKind, data: bytes, on_response: OnResponse) -> int:

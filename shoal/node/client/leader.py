@@ -1,4 +1,6 @@
-"""Chooses the server that a client contacts: the leader, if it is known.
+"""Chooses the server that a client contacts, preferring the local server for reads.
+
+Other requests go to the leader, if the leader is known.
 
 Source: Raft dissertation 6.2 (finding the leader).
 """
@@ -49,8 +51,8 @@ class LeaderTracker:
     def lose(self, server: str, began: float) -> None:
         """Forget the known leader, because a request to `server` has failed.
 
-        `began` is the time at which the request was sent. If the failure took more than
-        `SILENT_AFTER` seconds, `server` is avoided for `SILENT_FOR` seconds.
+        `began` is the time at which the request was sent. If the request failed more than
+        `SILENT_AFTER` seconds after that time, `server` is avoided for `SILENT_FOR` seconds.
         """
         self.leader = ""
         now = self._clock.time()

@@ -190,8 +190,8 @@ class LocalClient:
     def _command(self, request: bytes) -> tuple[Session, int, bytes] | None:
         """Assign a write to a Raft client session that has capacity for another command.
 
-        Return the session, the command's serial number and the encoded log entry. Return None if no
-        session has capacity.
+        Return the session, the command's serial number and the encoded request to propose. Return
+        None if no session has capacity.
         """
         for _ in range(len(self._sessions)):
             session = self._sessions[0]

@@ -9,8 +9,8 @@ disk keeps its name, but gets a new server ID.
 - A learner that has caught up is promoted, if `Replica.may_vote` allows it. If a voter is dead, the
   learner replaces that voter. If several voters are dead, a voter with the learner's name is
   replaced first. While a voter is unresponsive and no voter has been declared dead, the promotion
-  waits for up to `SILENT_VOTER_TIMEOUT` seconds, so that the learner can replace that voter instead
-  of increasing the number of voters.
+  waits for up to `SILENT_VOTER_TIMEOUT` seconds. If that voter is declared dead in the meantime,
+  the learner replaces the voter, and the number of voters does not grow.
 - A server whose disk has lost entries, for example because an old copy was restored, is demoted to
   a learner as soon as a majority of the other voters is reachable. The server is promoted again
   once it has the whole log.
@@ -99,9 +99,9 @@ class Autopilot:
     def is_settled(self, configuration: Configuration, servers: Mapping[str, ServerInfo]) -> bool:
         """Return True if `next_change` would have nothing to do, whatever Raft's status is.
 
-        Only the usual state of a cluster without a roster is recognised: the known servers are
-        exactly the voters, their number is odd, and no server has left or has lost entries. This
-        check is much cheaper than building the `Status` for `next_change`.
+        The result is True only for a cluster without a roster, and only in its usual state: the
+        known servers are exactly the voters, their number is odd, and no server has left or has
+        lost entries. This check is much cheaper than building the `Status` for `next_change`.
         """
         voters = configuration.voters
         if self._roster is not None or configuration.learners or configuration.is_joint:

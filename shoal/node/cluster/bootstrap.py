@@ -4,17 +4,18 @@ The functions in this module read no clock and do no network I/O. Each server re
 of all other servers and derives its next state. The server persists that state before advertising
 it in its own tag.
 
-Servers that have discovered each other promise to bootstrap a cluster together. When every server
-in the set has made the same promise, each starts Raft with exactly that configuration, and a
-majority elects the first leader. If a server appears or disappears before all promises match, the
-servers make a new promise with a higher ballot number. Three rules ensure that no server is part of
-two clusters:
+Servers that have discovered each other promise to bootstrap a cluster together. A promise names a
+set of servers. When all servers in that set have made the same promise, each starts Raft with
+exactly those servers as voters, and a majority elects the first leader. If a server appears or
+disappears before all promises match, the servers make a new promise with a higher ballot number.
+Three rules ensure that no server is part of two clusters:
 
 1. A server's ballot numbers only increase. A server makes no new promise after it has started to
    bootstrap.
 2. A cluster is bootstrapped only if each of its initial voters has promised to bootstrap that
-   cluster. A server may bootstrap the cluster of one of its earlier promises only if each of its
-   later promises names a server that is already bootstrapping that cluster.
+   cluster. A server may return to an earlier promise, and bootstrap that promise's cluster, under
+   one condition: each of its later promises must name a server that is already bootstrapping that
+   cluster.
 3. For each of a server's earlier promises, a new promise must name a majority of the servers that
    the earlier promise named.
 
@@ -26,9 +27,9 @@ order (rule 1). None of them started to bootstrap the first cluster before makin
 cluster. The common servers are a majority of the first cluster (rule 3), so the first cluster
 cannot have elected a leader.
 
-Two disjoint sets of servers that have not discovered each other can each form a cluster, so
-`expect`, the number of servers needed to bootstrap, must be more than half of the servers that are
-started.
+`expect` is the number of servers needed to bootstrap, and must be more than half of the servers
+that are started. Otherwise, two disjoint sets of servers that have not discovered each other could
+each form a cluster.
 
 A server may also be configured to bootstrap with only a majority of `expect` servers, as etcd and
 ZooKeeper do. The three rules hold for any number of servers in a promise, and any two majorities of
@@ -144,17 +145,18 @@ def next_bootstrap_state(
 def is_bootstrapped(servers: Mapping[str, ServerInfo]) -> bool:
     """Return whether any known server is past the bootstrap, or is in `Stage.LOOKING`.
 
-    A server in `Stage.FOUNDING`, whose cluster has not had a leader yet, does not count.
+    A server in `Stage.LOOKING` is checking whether a copy of its data directory is in use. A server
+    in `Stage.FOUNDING`, whose cluster has not had a leader yet, does not count.
     """
     members = (Stage.MEMBER, Stage.REGRESSED, Stage.LOOKING)
     return any(known.server.stage in members for known in servers.values())
 
 
 def is_stuck(memory: BootstrapState, expect: int, servers: Mapping[str, ServerInfo]) -> bool:
-    """Return whether bootstrap is blocked by missing servers of an earlier promise.
+    """Return whether bootstrap is blocked because servers named in an earlier promise are missing.
 
-    The result is True if at least `expect` live servers are ready to bootstrap, but they do not
-    include a majority of the servers that one of this server's promises names.
+    The result is True if at least `expect` live servers are ready to bootstrap, but rule 3 prevents
+    a new promise. Rule 3 requires a majority of the servers named in each earlier promise.
     """
     present = _present(expect, servers)
     return (
