@@ -1,4 +1,4 @@
-"""`NodeCore`: the part of `shoal.Node` that does the work, entirely on one event loop.
+"""`NodeCore`: the implementation of `shoal.Node`. The core runs entirely on one event loop.
 
 Applications use `shoal.Node`. The core owns a member's sockets and files. On a server, the core
 also owns the data directory and the store's connections. `NodeMachine` makes all decisions about
@@ -108,10 +108,9 @@ class NodeCore(CoordinationAPI, MemberCore):
         service: The class that runs the store's connections and disk writes; simulations substitute
             another class.
         log_writer: The class that writes the Raft log and the bootstrap state to disk.
-        compact_every: Minimum number of Raft log entries between two snapshots. A subclass may
-            override the value.
-        mark: The name of a gossip tag that identifies members whose version supports encrypted
-            connections; see `TlsPolicy`.
+        compact_every: The usual minimum number of Raft log entries between two snapshots. A
+            subclass may override the value.
+        mark: The name of a gossip tag that all members with TLS support have; see `TlsPolicy`.
         roster: A function that returns the operator's decision on whether a server votes; None to
             choose voters automatically. Set this attribute before startup.
         majority_after: Seconds to wait at startup for all `expect` servers; None to wait
@@ -494,7 +493,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     @property
     def local_client(self) -> LocalClient:
-        """The client that submits requests to the local server with no asyncio task per request."""
+        """A client for the local server; the client creates no asyncio task per request."""
         self._running()
         assert self._local_client is not None
         return self._local_client

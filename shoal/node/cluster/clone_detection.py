@@ -9,9 +9,9 @@ violates Raft's safety. Two rules prevent this:
    attempt has finished or `DETECTION_TIMEOUT` seconds have passed.
 2. A server that sees another live, active member with the same server ID becomes inactive
    immediately and pings that member. If the member responds, one of the disks is a copy, and the
-   server stays inactive for the life of the process. If the other member is declared dead, the
-   server becomes active again. The server then assumes that its disk was moved or its member was
-   renamed.
+   server stays inactive for the life of the process. If the other member is declared dead without
+   responding, the server becomes active again. The server assumes that the dead member was an
+   earlier run of itself, before its disk was moved or its member name was changed.
 
 A copy that joins a running cluster therefore stays inactive. The original server continues, because
 it ignores members in `Stage.LOOKING`. If both servers were active before their networks were

@@ -58,7 +58,8 @@ class ServerOptions:
         expect: Number of servers needed to bootstrap a cluster; 0 to only join an existing cluster.
         config: The configuration of Raft.
         stored: The persisted log.
-        compact_every: Minimum number of log entries between two snapshots.
+        compact_every: The usual minimum number of log entries between two snapshots. The replica
+            can request an earlier snapshot.
         replica: A function that creates the `Replica` to which committed entries are applied. A
             subclass of `Replica` may support additional commands.
         looks: Whether to check at startup that no other server runs from a copy of this server's
@@ -205,7 +206,7 @@ class NodeMachine(SerfAgent):
         return None if self.store is None else self.store.poll()
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` is due, or None."""
+        """Return the time at which `handle_timeout` is next due, or None if no timer is armed."""
         due = self._deadline
         if self.store is None or self._over:
             return due

@@ -18,7 +18,7 @@ class Assignment(Enum):
     """The role that the operator has assigned to a server."""
 
     VOTER = auto()
-    """The server becomes a voter once its log has caught up, and stays a voter if it fails."""
+    """The server becomes a voter once its log has caught up, and stays a voter while it is down."""
     OBSERVER = auto()
     """The server receives the log, but neither votes nor becomes the leader."""
     REMOVED = auto()
