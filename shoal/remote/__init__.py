@@ -5,7 +5,7 @@
 | client.py | `connect` and `Client` |
 | url.py | the URLs of stores |
 | base.py | what the backends have in common |
-| inline.py | requests on the thread of a blocking caller |
+| inline.py | runs a blocking request directly on the calling thread |
 | shoal.py | the backend for `shoal://` |
 | etcd/ | the backend for `etcd://` and `etcds://` |
 """

@@ -83,7 +83,8 @@ class Client(CoordinationAPI, PublicObject):
         Raises:
             Unreachable: No server responded, or the cluster has no store server. The message gives
                 the cause for each address.
-            Refused: The server rejected the user or the password.
+            Refused: etcd rejected the user or the password, or requires credentials and none were
+                given.
             NotRunning: The client is closed.
             RuntimeError: The client is running already.
         """

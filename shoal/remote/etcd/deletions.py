@@ -2,7 +2,7 @@
 
 A separate watch for each wait would cost two requests on the watch stream and several reads. With
 this log of deletions, a contender normally sends only the request that creates its key in the wait
-queue. The contender then learns from the log that it holds the lock.
+queue. The contender holds the lock once the log shows that the keys ahead of it have been deleted.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Unary calls of `grpcio` with less overhead than its public wrappers.
+"""Makes unary gRPC calls with less overhead than the public wrappers of `grpcio`.
 
 The wrappers create several objects for each call, and `grpc.aio` also creates a task. This overhead
 is 15 to 25 % of the CPU time of a small request, so `BlockingCaller` and `AsyncCaller` directly use
@@ -148,7 +148,7 @@ class _Call:
         handle: The call object of `grpcio`, or None while the call is queued.
         batch: The coroutine of `grpcio` that executes the operations.
         done: The future that the caller waits for. A call that was never queued has no such future.
-        waiter: The future that `batch` is waiting for, if `step` runs `batch`.
+        waiter: The future that `batch` is waiting for. It is set only if the call was queued.
     """
 
     deadline = inf

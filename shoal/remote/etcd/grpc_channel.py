@@ -145,7 +145,7 @@ class GrpcChannel:
 
 
 class _Stream:
-    """A stream of the public API, whose responses are read by a dedicated thread."""
+    """A gRPC stream that uses the public API of `grpcio`; a dedicated thread reads responses."""
 
     def __init__(
         self, method: Any, metadata: Metadata, receive: Callable[[bytes | RpcError], None]

@@ -183,8 +183,9 @@ class TxnBuilder:
 
     Attributes:
         leases: Maps each TTL in milliseconds to a lease ID.
-        absent: The keys that a conditional `Delete` targets and that are expected not to exist. A
-            conditional `Delete` of a missing key succeeds.
+        absent: The keys of conditional `Delete` operations that are assumed to be missing. Deleting
+            a missing key must succeed regardless of the condition. For these keys, the request
+            therefore checks that the key is missing, instead of checking the condition.
     """
 
     def __init__(self) -> None:

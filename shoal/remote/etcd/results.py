@@ -61,7 +61,8 @@ def event(message: Any) -> Event:
 def read_result(read: Get | Range | Count, response: Any, revision: int) -> Result:
     """Convert etcd's `RangeResponse` to the `kvstore` result of `read`.
 
-    The result reports `revision`, the store's current revision, unless `read` specifies a revision.
+    `revision` is the store's current revision. The result reports that revision, unless `read`
+    specifies another one.
     """
     revision = read.revision or revision
     if isinstance(read, Get):
@@ -122,8 +123,8 @@ class TxnReader:
     def read(self, txn: Txn, response: Any) -> TxnOk | TxnFailed | None:
         """Return the transaction's result, or None if the transaction must be rebuilt and resent.
 
-        None means that nothing was applied, because the request expected the key of a conditional
-        `Delete` to exist and the key did not, or the reverse.
+        None means that the request made a wrong assumption about whether the key of a conditional
+        `Delete` exists. Nothing was applied in that case.
         """
         operations = txn.then if response.succeeded else txn.otherwise
         responses = response.responses

@@ -417,9 +417,9 @@ class EtcdStore(RemoteStore):
         """Wait for a change; see `Store.wait_for_change`.
 
         If a watch starts at a past revision, etcd may delay the first events by up to 100 ms. This
-        delay would slow down the handoff of a lock to the next waiter. A single key is therefore
-        watched from the current revision, and a separate read detects changes between the revision
-        `after` and the start of the watch.
+        delay would slow down the handoff of a lock to the next waiter. If `selection` is a single
+        key, the watch therefore starts at the current revision. A separate read then detects
+        changes between the revision `after` and the start of the watch.
         """
         bounds = requests.bounds(selection)
         if bounds[1] or selection.start is None:
