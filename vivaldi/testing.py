@@ -1,9 +1,10 @@
 """Latency models, a simulation loop and error statistics, to evaluate a coordinate system.
 
 All results are reproducible from the seeds of the random generators that the caller passes. A model
-specifies how long round trips take. `Simulation` lets each node of a model sample one random peer
-per round. The statistics compare estimates with the model's true round trip times (the truth).
-Relative error is |estimate - truth| / truth, over all pairs i < j whose truth is greater than zero.
+specifies how long round trips take. In each round of a `Simulation`, each node measures the round
+trip time (RTT) to one random peer and updates its own coordinate. The statistics compare estimates
+with the model's true round trip times (the truth). Relative error is |estimate - truth| / truth,
+over all pairs i < j whose truth is greater than zero.
 
 >>> from random import Random
 >>> from vivaldi import Client
@@ -158,11 +159,11 @@ class Stream:
         }
 
     def truth(self, i: int, j: int) -> float:
-        """Return the median RTT in seconds between `i` and `j`, over all times and directions."""
+        """Return the median of all RTTs that were measured between `i` and `j`, in seconds."""
         return self._medians.get((min(i, j), max(i, j)), 0.0)
 
     def sample(self, i: int, j: int, turn: int, rng: Random) -> float | None:  # noqa: ARG002 - the protocol's
-        """Return the RTT from the matrix that is in use in round `turn`; None if it is missing."""
+        """Return the RTT from `i` to `j` in round `turn`; None if that RTT was not measured."""
         rtt = self.slices[turn // self.rounds % len(self.slices)][i][j]
         return None if isnan(rtt) else rtt
 
@@ -174,21 +175,23 @@ def _median_known(rtts: Sequence[float]) -> float:
 
 
 def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = True) -> Matrix:
-    r"""Return the square matrix of round trips written in `text`, a row per line.
+    r"""Parse a square matrix of round trip times, in which each line of `text` is one row.
 
     Args:
         text: The matrix as a string, or as the bytes of a file (UTF-8, UTF-16 or UTF-32, optionally
             compressed with gzip). White space, commas, semicolons or tabs separate the numbers.
-            Decimal commas, comments (`#`) and names in the first row and column are supported. A
-            missing pair is -1, `nan`, `inf`, `NA` or an empty cell.
+            Numbers may have decimal commas, and the first row and column may contain node names.
+            Lines that start with `#` are comments. To mark a pair of nodes as unmeasured, write -1,
+            `nan`, `inf` or `NA`, or leave the cell empty.
         unit: The factor that converts the numbers to seconds. Use 0.001 (the default) if the
             numbers are milliseconds, and 1 if they are seconds.
         check_unit: Whether to reject a matrix whose values are all below 1, or whose median is
             above 3000. The check applies only if `unit` is 0.001.
 
     Raises:
-        ValueError: `text` is not a square matrix of times, is ambiguous, or fails the `check_unit`
-            check. If one line is at fault, the message names that line.
+        ValueError: `text` is not a square matrix of times, or fails the `check_unit` check. Also
+            raised if a number such as 1,234 could mean either 1234 or 1.234. If one line is at
+            fault, the message names that line.
 
     >>> parse_matrix("0 25\n25 0").truth(0, 1)
     0.025
@@ -250,9 +253,10 @@ def grid(side: int, spacing: float) -> Matrix:
 
 
 def clusters(sizes: Sequence[int], *, inside: float, across: float) -> Matrix:
-    """Return a model with an RTT of `inside` within each group and `across` between groups.
+    """Return a model in which the nodes form groups, such as datacenters.
 
-    `sizes` has the number of nodes in each group. Both RTTs are in seconds.
+    `sizes` has the number of nodes in each group. `inside` is the RTT between two nodes of the same
+    group, and `across` is the RTT between nodes of different groups. Both RTTs are in seconds.
     """
     group = [k for k, size in enumerate(sizes) for _ in range(size)]
     return Matrix(
@@ -268,7 +272,7 @@ def clusters(sizes: Sequence[int], *, inside: float, across: float) -> Matrix:
 
 
 def circle_with_height(nodes: int, radius: float) -> Matrix:
-    """Return a model of `nodes` - 1 nodes on a circle, and node 0 at the circle's centre.
+    """Return a model with node 0 at the centre of a circle and the other nodes on the circle.
 
     `radius` is in seconds. Node 0 also has a height (access link latency) of `radius`.
     """
@@ -326,10 +330,11 @@ def internet(nodes: int, rng: Random) -> Matrix:
 def drift(side: float) -> tuple[Matrix, tuple[tuple[float, float], ...]]:
     """Return a model of four nodes at the corners of a square, and their starting positions.
 
-    The square's sides are `side` seconds long, and one corner is the origin. Three nodes start at
-    their own corners, and the fourth node starts at the third node's corner. The coordinates
-    converge to a square, but no measurement fixes the square's position, so the square drifts.
-    Measure the drift with `centroid` after many rounds.
+    The square's sides are `side` seconds long, and one corner is the origin. The caller assigns the
+    starting positions with `Client.set_coordinate`. Three nodes start at their own corners, and the
+    fourth node starts at the third node's corner. The coordinates converge to a square, but no
+    measurement fixes the square's position, so the square can drift. To measure the drift, compare
+    the results of `centroid` before and after many further rounds.
 
     Source: serf/coordinate, TestPerformance_Drift.
 
@@ -342,7 +347,7 @@ def drift(side: float) -> tuple[Matrix, tuple[tuple[float, float], ...]]:
 
 
 class Simulation:
-    """Simulates nodes that each sample one random peer per round, as in Serf's tests.
+    """Simulates nodes that each measure the RTT to one random peer per round, like Serf's tests.
 
     A node that randomly picks itself as the peer takes no sample in that round.
 
@@ -352,7 +357,7 @@ class Simulation:
         rng: Chooses peers and drives the model's noise.
         nodes: The number of the model's nodes to use; None means all.
         liars: Maps a node index to a function that returns the false coordinate that the node
-            reports. A node in `liars` never updates its own coordinate.
+            reports. `run` does not update the coordinates of these nodes.
     """
 
     def __init__(
@@ -373,7 +378,7 @@ class Simulation:
         self.updates = 0
         self.rejected = 0
         self.moved = 0.0
-        """The total movement of all nodes' coordinates during the latest `run`, in seconds."""
+        """The sum of the distances (in seconds) that coordinates moved during the latest `run`."""
 
     @property
     def coordinates(self) -> list[Coordinate]:
@@ -420,7 +425,9 @@ class Simulation:
 
 
 def quantile(values: Iterable[float], q: float) -> float:
-    """Return the value at index floor(`q` x n) of the n sorted values; 0 <= `q` < 1.
+    """Return the `q`-quantile of `values`, where 0 <= `q` < 1.
+
+    The result is `sorted(values)[int(q * n)]`, where `n` is the number of values.
 
     Raises:
         ValueError: There are no values.
@@ -501,9 +508,9 @@ def centroid(coordinates: Sequence[Coordinate]) -> float:
 
 
 def coverage(clients: Sequence[Client], model: LatencyModel) -> float:
-    """Return the fraction of measured pairs whose true RTT lies in the estimated interval.
+    """Return the fraction of node pairs whose true RTT lies within the estimated confidence band.
 
-    `Client.interval_to` estimates the interval.
+    `Client.interval_to` supplies the band. Pairs whose true RTT is unknown are ignored.
     """
     hits = pairs = 0
     for i, client in enumerate(clients):

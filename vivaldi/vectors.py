@@ -1,8 +1,9 @@
 """Arithmetic on position vectors (tuples of floats); all sums are computed from left to right.
 
 `math.dist`, `math.hypot` and `sum` round differently from one Python version to the next. The
-functions in this module use only operations that IEEE 754 specifies exactly, so the same samples
-give bit-identical results on every platform. With `Config.serf()`, the results also equal Serf's.
+functions in this module use only operations that IEEE 754 specifies exactly, so the same inputs
+give bit-identical results on every platform. The functions that `vivaldi.serf_rule` uses also
+perform their operations in the same order as Serf does.
 
 In the functions that the default update rule calls most often, the loops are unrolled for the usual
 eight dimensions. Unrolling halves the time of an update (tests/benchmarks/bench_vivaldi.py).
@@ -116,7 +117,7 @@ def stepped(a: Vector, apart: Vector, factor: float, b: Vector, pull: float) -> 
 
 
 def blended(a: Vector, b: Vector, share: float) -> Vector:
-    """Return `a` moved by `share` of the way to `b`; 0 <= share <= 1.
+    """Interpolate linearly between `a` (at `share` = 0) and `b` (at `share` = 1).
 
     >>> blended((0.0, 1.0), (1.0, 1.0), 0.25)
     (0.25, 1.0)
