@@ -1,14 +1,14 @@
 """Event handlers: scripts that run for each event, with the same input as in Serf.
 
-A script's environment variables contain the kind of event, the name and Lamport time of a user
-event or query, and the local member's name and tags. Standard input contains the affected members
-of a membership event (one per line), or the payload of a user event or query. For a query, the
-script's output (standard output and standard error) is sent as the response, unless the output is
-empty or the script exits with a non-zero status. A response that exceeds
+A script's environment variables contain the kind of event and the local member's name and tags. For
+a user event or query, the variables also contain its name and Lamport time. Standard input contains
+the affected members of a membership event (one per line), or the payload of a user event or query.
+For a query, the script's output (standard output and standard error) is sent as the response,
+unless the output is empty or the script exits with a non-zero status. A response that exceeds
 `query_response_size_limit` is not sent, and a warning is logged.
 
-Source: serf's cmd/serf/command/agent/event_handler.go and invoke.go. The input was compared with
-the input that Serf 0.9.4 passes to scripts.
+Source: serf's cmd/serf/command/agent/event_handler.go and invoke.go. The format of the input was
+checked against Serf 0.9.4.
 """
 
 from __future__ import annotations
@@ -98,8 +98,8 @@ def standard_input(happening: Happening) -> bytes:
     """Return the standard input for a handler script.
 
     For a membership event, the input has one line for each affected member. For a user event or
-    query, the input is the payload, with a final newline added to a non-empty payload that lacks
-    one.
+    query, the input is the payload. A newline is appended unless the payload is empty or already
+    ends with a newline.
     """
     if not isinstance(happening, MembersChanged):
         payload = happening.payload
@@ -129,8 +129,8 @@ class Handlers:
         scripts: The initial scripts, each with its event filter. `change` replaces the scripts.
         own: Returns the local member.
         respond: Called with a query's ID and a script's output, which is the response to the query.
-            If the callback raises `SerfEventsError`, `MemberlistError` or `ValueError` because the
-            response can't be sent, a warning is logged.
+            If the response can't be sent, the callback may raise `SerfEventsError`,
+            `MemberlistError` or `ValueError`. The error is logged as a warning.
         journal: The log.
     """
 

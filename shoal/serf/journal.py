@@ -60,7 +60,7 @@ class Journal:
         return self._listeners
 
     def change(self, listener: int, level: str) -> None:
-        """Set the minimum log level of the listener whose ID `listen` returned.
+        """Set a listener's minimum log level; `listener` is the ID returned by `listen`.
 
         Raises:
             ValueError: The level is unknown.

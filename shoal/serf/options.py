@@ -4,8 +4,8 @@ Each field of `Options` defines one setting: its name in a configuration file, i
 default, and its command-line flag, if any. Flags override files, and later files override earlier
 ones. However, lists are concatenated, and tags are merged.
 
-The following settings depend on services of the host and are not implemented, so they are rejected:
-multicast DNS discovery, network interfaces by name, syslog, statsd and statsite.
+These Serf features are not implemented, and their settings are rejected:
+multicast DNS discovery, selecting a network interface by name, syslog, statsd and statsite.
 
 Source: serf's cmd/serf/command/agent/command.go and config.go.
 """
@@ -76,8 +76,9 @@ def _flag(name: str, default: object, about: str, read: values.Read | None = Non
 class Options:
     """All settings of an agent.
 
-    Durations are in seconds and sizes are in bytes. None selects the default, which is Serf's
-    default except for `retransmit_mult` in the `local` profile; see `settings.PROFILES`.
+    Durations are in seconds and sizes are in bytes. For attributes that accept None, None selects
+    Serf's default. The exception is `retransmit_mult`, whose default in the `local` profile is
+    higher than Serf's; see `settings.PROFILES`.
 
     Attributes have the names and meanings of the keys in a configuration file. `gossip_interval`,
     `gossip_nodes`, `push_pull_interval` and `retransmit_mult` are not Serf settings; they come from
@@ -178,7 +179,7 @@ class Options:
 
 @frozen
 class Setting:
-    """One setting: its attribute name in `Options`, its parser, and any flag and help text."""
+    """Describes one field of `Options`: name, parser, and optional command-line flag and help."""
 
     key: str
     read: values.Read

@@ -1,10 +1,10 @@
-"""Check before joining whether a Consul gossip pool would reject this member.
+"""Checks during a join whether a Consul gossip pool would reject this member.
 
 A Consul server responds to a join with its whole state, and only then decides whether to accept the
-joining member. A rejected member is therefore never notified. To detect a rejection, a Consul
-client applies the server's acceptance rules to the state that it receives. If the local member's
-tags describe a Consul client, this module applies one of those rules: the client and the servers
-must belong to the same datacenter.
+joining member. The server does not report that decision to the joining member. To detect a
+rejection, a Consul client applies the server's acceptance rules to the state that it receives. If
+the local member's tags describe a Consul client, this module applies one of those rules: the client
+and the servers must belong to the same datacenter.
 
 Source: consul's agent/consul/merge.go.
 """

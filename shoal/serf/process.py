@@ -40,7 +40,7 @@ class Process:
         self._signals: asyncio.Queue[signal.Signals] = asyncio.Queue()
 
     async def run(self) -> int:
-        """Run until the agent has left, was stopped or has failed; return the exit code."""
+        """Run the agent until it leaves the cluster, is stopped or fails; return the exit code."""
         loop = asyncio.get_running_loop()
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             loop.add_signal_handler(number, self._signals.put_nowait, number)
@@ -203,7 +203,7 @@ async def start(arguments: Sequence[str]) -> int:
 
 
 def main(arguments: Sequence[str] | None = None, program: str = "shoal agent") -> int:
-    """Run an agent as a command; return the exit code."""
+    """Run the `shoal agent` command in a new event loop; return the exit code."""
     try:
         return asyncio.run(start(sys.argv[1:] if arguments is None else arguments))
     except HelpWanted:

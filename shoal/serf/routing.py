@@ -68,7 +68,7 @@ _EFFECTS: Final = frozenset({SendDatagram, SendMessage, OpenStream, SendStream, 
 
 @frozen
 class StoreKeys:
-    """An output of `SerfAgent` that requests the caller to persist the gossip encryption keys.
+    """A request from `SerfAgent` to its caller to persist the gossip encryption keys.
 
     After writing the keys to disk, the caller must call `SerfAgent.keys_stored(number, now)`.
 
@@ -106,7 +106,7 @@ class WrongPool:
 
 
 class Routing:
-    """The base class of `SerfAgent`, which connects membership, events and coordinates.
+    """The base class of `SerfAgent`; passes outputs between the agent's inner state machines.
 
     Outputs that are meant for the caller are queued until `SerfAgent.poll` returns them.
 
@@ -178,7 +178,7 @@ class Routing:
     def _from_membership(self, output: memberlist.Output) -> None:
         """Route one `memberlist` event.
 
-        Received messages, received user state and finished broadcasts go only to `serfevents`.
+        `MessageReceived`, `UserStateReceived` and `BroadcastFinished` go only to `serfevents`.
         Every other event is queued for the caller of `poll`. In addition, member changes and the
         results of joins and leaves go to `serfevents`, and completed pings update the coordinates.
         """
@@ -270,9 +270,10 @@ class Routing:
             self._numbers[number] = theirs
 
     def _fits(self, others: list[Node]) -> bool:
-        """Return whether this member passes the datacenter check against the members `others`.
+        """Return whether this member may join the gossip pool whose members are `others`.
 
-        `shoal.serf.pool.refusal` performs the check. If the check fails, also emit `WrongPool`.
+        A Consul client may not join a pool that has a Consul server from another datacenter; see
+        `shoal.serf.pool.refusal`. In that case, also emit `WrongPool`.
         """
         reason = refusal(self.events.own.tags, others)
         if reason is not None:

@@ -59,8 +59,9 @@ class Running:
     async def _wait_until_left(self, limits: serfevents.Config) -> None:
         """Wait until this member has finished leaving the cluster, or raise `TimeoutError`.
 
-        The time spent on sending queued events is excluded from the timeout, because `SerfAgent`
-        has its own time limit for sending queued events.
+        The timeout is computed from `limits`. A leaving member first gossips its queued user events
+        and queries. That step has a separate time limit, so the timeout is extended until the step
+        has ended.
         """
         longest = 2 * limits.broadcast_timeout + limits.leave_propagate_delay + LEAVE_MARGIN
         events = self._running().machine.events
@@ -112,7 +113,11 @@ class Running:
                 asyncio.get_running_loop().call_soon(self._handle_outputs)
 
     def _handle(self, output: object) -> None:
-        """Handle a `SerfAgent` output: append a snapshot record, or complete a join or a leave."""
+        """Handle one output of `SerfAgent`.
+
+        Append a `Remember` record to the snapshot file. For `JoinFinished` or `Left`, wake the
+        coroutine that waits for the join or the leave.
+        """
         match output:
             case JoinFinished(number) if number in self._joins:
                 with suppress(asyncio.InvalidStateError):

@@ -1,8 +1,8 @@
-"""The running agent: `SerfAgent` on the asyncio driver, with its files, scripts and clients.
+"""Runs a `SerfAgent` on asyncio, persists the agent's state, and runs event handler scripts.
 
-This module owns the I/O that `SerfAgent` must not do (sockets, clock, files, processes), and passes
-each event to the calls that wait for that event. `commands.py` implements the RPC commands with the
-methods of `Service`.
+`SerfAgent` is sans-I/O, so this module supplies the sockets, clock, files and subprocesses. The
+module also delivers the agent's events to listeners and to coroutines that await a result.
+`commands.py` implements the RPC commands with the methods of `Service`.
 
 Source: serf's cmd/serf/command/agent/agent.go.
 """
@@ -56,8 +56,8 @@ class Service(Running):
 
     Attributes:
         listeners: Called with each member event, user event and query.
-        over: Set when the agent must shut down: after the RPC command `leave`, after a lost name
-            conflict, or when `close` is called.
+        over: An `asyncio.Event` that is set when the agent must shut down: after the RPC command
+            `leave`, after the agent loses a node name conflict, or when `close` is called.
     """
 
     def __init__(self, options: Options, journal: Journal) -> None:
@@ -150,7 +150,7 @@ class Service(Running):
 
     @property
     def machine(self) -> SerfAgent:
-        """The `SerfAgent`, for reading state; inputs go through the methods of this class."""
+        """The `SerfAgent`. Read its state directly, but change its state only through `Service`."""
         return self._running().machine
 
     @property
@@ -247,7 +247,7 @@ class Service(Running):
     # --- events ------------------------------------------------------------------------------
 
     def _handle(self, event: object) -> None:
-        """Log an output of `SerfAgent`, and deliver the output to listeners and waiting calls."""
+        """Log a `SerfAgent` output, and pass it to any listener or coroutine that waits for it."""
         narrate(event, self.journal)
         match event:
             case MembersChanged() | UserEventReceived() | QueryReceived():
