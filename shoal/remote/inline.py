@@ -2,9 +2,9 @@
 
 Running the coroutine on the background I/O thread would cost four thread switches.
 
-The coroutine makes blocking calls while `is_inline()` is true. When the coroutine needs an event
-loop, for example after a failure, it awaits `move_to_loop()`. The background I/O thread then runs
-the rest of the coroutine.
+While the coroutine runs on the calling thread, `is_inline()` returns True, and the coroutine uses
+blocking I/O. When the coroutine needs an event loop, for example after a failure, it awaits
+`move_to_loop()`. The background I/O thread then runs the rest of the coroutine.
 """
 
 from __future__ import annotations

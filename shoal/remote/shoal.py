@@ -1,4 +1,7 @@
-"""The `shoal://` backend. The client fetches the server list from any member, without joining."""
+"""The client backend for `shoal://` URLs.
+
+The client fetches the list of servers from any cluster member, and does not join the cluster.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +44,7 @@ CANDIDATES_MAX = 8
 
 
 class ShoalServers(ShoalStore, RemoteStore):
-    """A client of a Shoal cluster's key-value store; see `connect` for the arguments."""
+    """A client of a Shoal cluster's key-value store; see `shoal.connect` for the arguments."""
 
     def __init__(self, name: str, url: Url, timeout: float, key: bytes | None, tls: Tls) -> None:
         super().__init__(name, self._running_client)
@@ -105,10 +108,10 @@ class ShoalServers(ShoalStore, RemoteStore):
         return await self.run(super().send_write(request))
 
     async def skip_lost_revisions(self) -> list[str]:
-        """Advance the store's revision beyond every revision that a lost cluster may have issued.
+        """Advance the store's revision past any revision that a previous cluster may have issued.
 
-        Call this method when restoring a backup into a new cluster, so that revisions and fencing
-        tokens that the old (lost) cluster issued are not issued again.
+        Call this method when restoring a backup into a new cluster, so that the new cluster does
+        not reuse the revisions and fencing tokens of the old cluster.
 
         Returns:
             The names of the servers that prevent the change, because they are unreachable or run a
@@ -127,7 +130,7 @@ class ShoalServers(ShoalStore, RemoteStore):
         return sorted(each.name for each in servers.values())
 
     async def _discover(self, addresses: Sequence[Address]) -> list[Unreachable]:
-        """Fetch the server list from the first responding member that knows at least one server.
+        """Query the members at `addresses`, and keep the first non-empty server list received.
 
         Return an empty list on success, and otherwise the error for each address.
         """
@@ -180,7 +183,7 @@ class ShoalServers(ShoalStore, RemoteStore):
 def _encrypting(key: bytes | None, tls: Tls) -> Callable[[ServerInfo], TlsStream | None]:
     """Return a function that creates the TLS stream for a connection to a server.
 
-    The function returns None if the connection is not to be encrypted.
+    For an unencrypted connection, the returned function returns None instead of a stream.
     """
     if key is None and tls is None:
         return lambda _: None

@@ -1,9 +1,9 @@
 """`SerfAgent`: membership, events, queries and coordinates as one sans-I/O state machine.
 
 `SerfAgent` owns a `Memberlist`, a `SerfEvents` and a `vivaldi.Client`, and routes the outputs of
-each to the others (see `routing`). The agent emits the remaining outputs (effects and events) in
-order. Its network and timer methods are the same as `Memberlist`'s, so any driver for `Memberlist`,
-including `memberlist.testing.Cluster`, can run a `SerfAgent`.
+each to the others (see `routing`). Outputs for the caller (I/O requests and events) are queued, and
+`poll` returns them in order. The agent's network and timer methods are the same as `Memberlist`'s,
+so any driver for `Memberlist`, including `memberlist.testing.Cluster`, can run a `SerfAgent`.
 
 Importing this module does not load `asyncio` or `socket`, and starts no thread.
 
@@ -44,7 +44,7 @@ def _accept_all(_: object) -> bool:
 
 
 class SerfAgent(Routing):
-    """A member of a Serf cluster, without sockets, clock, files or threads.
+    """A member of a Serf cluster, implemented as a sans-I/O state machine.
 
     Args:
         name: The member's name, which must be unique in the cluster and at most 128 bytes.
@@ -58,13 +58,16 @@ class SerfAgent(Routing):
             taken from `config`.
         rng: The source of all randomness except encryption nonces; pass `Random()` in production.
         now: The current time, in seconds on a monotonic clock.
-        tags: Names and values that describe this member.
+        tags: This member's Serf tags: key-value pairs that are gossiped to the other members.
         keyring: The encryption keys. The agent modifies the keyring when the cluster changes keys.
-        stores_keys: If true, the agent emits `StoreKeys` for each change of the keyring, and
-            completes the change only when the caller calls `keys_stored`.
+        stores_keys: If true, the agent emits `StoreKeys` after each keyring change, so that the
+            caller can persist the keys. The change takes effect immediately, but the agent responds
+            to the requesting member only after the caller calls `keys_stored`.
         validates_names: Whether members whose name fails `is_valid_name` are rejected.
-        accept: Called for a new or changed member; False rejects the member.
-        accept_merge: Called with the peer's member list during a join; False rejects the join.
+        accept: Called with the record of a new or changed member. Return False to reject the
+            record.
+        accept_merge: Called with the peer's member list during a join. Return False to reject the
+            join.
         hears: Called with the source IP address of each UDP packet and inbound TCP connection. If
             the function returns False, the packet or connection is dropped. This argument requires
             `address`.
@@ -160,7 +163,7 @@ class SerfAgent(Routing):
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """The live members, including this member. O(n).
+        """The members whose status is `ALIVE`, normally including this member. O(n).
 
         `events.members` also lists the members whose status is not `ALIVE`.
         """
@@ -256,13 +259,13 @@ class SerfAgent(Routing):
             self._route()
 
     def stream_received(self, stream: int, data: bytes, now: float) -> None:
-        """Receive the next bytes of a stream; `data` need not end at a message boundary."""
+        """Process bytes received on a TCP connection; `data` need not end at a message boundary."""
         if self._advance(now):
             self.membership.stream_received(stream, data, self._now)
             self._route()
 
     def stream_closed(self, stream: int, now: float) -> None:
-        """Record that a stream has closed."""
+        """Record that the TCP connection with the ID `stream` has closed."""
         if self._advance(now):
             self.membership.stream_closed(stream, self._now)
             self._route()
@@ -277,13 +280,16 @@ class SerfAgent(Routing):
         replay: bool = False,
         remember: bool = True,
     ) -> int:
-        """Start joining a cluster; return the ID under which `JoinFinished` reports the result.
+        """Start joining a cluster; return the join's ID.
+
+        A `JoinFinished` output with the same ID reports the result.
 
         Args:
             seeds: The addresses of cluster members, or their names if this member has no address.
             now: The current time.
             replay: Whether user events from before the join are delivered.
-            remember: Whether seeds that don't respond are retried periodically.
+            remember: Whether to remember the seeds, and retry them periodically to heal a
+                partition.
 
         Raises:
             ValueError, MemberlistError: In the same cases as `Memberlist.join`.
@@ -299,7 +305,8 @@ class SerfAgent(Routing):
     def leave(self, now: float) -> None:
         """Start a graceful leave; a `Left` output reports its completion.
 
-        The member first gossips its queued events and queries, for a limited time.
+        Before the leave completes, the member waits a limited time for its queued events and
+        queries to be gossiped.
         """
         if self._advance(now):
             self.events.leave(self._now)

@@ -1,6 +1,6 @@
-"""Serf's RPC commands, executed on the running agent, with Serf's error messages.
+"""Executes Serf's RPC commands on the running agent; many error messages use Serf's wording.
 
-Source: serf's cmd/serf/command/agent/ipc.go; the messages match 0.9.4.
+Source: serf's cmd/serf/command/agent/ipc.go, version 0.9.4.
 """
 
 from __future__ import annotations
@@ -306,7 +306,10 @@ class Commands:
 
 
 def explain(error: Exception) -> str:
-    """Return an error's message, in Serf's wording for `PayloadTooLarge` and `UnknownQuery`."""
+    """Return the error message to send to an RPC client.
+
+    `PayloadTooLarge` and `UnknownQuery` use Serf's wording. Other errors use `str(error)`.
+    """
     match error:
         case PayloadTooLarge(what="user event", limit=limit):
             return f"user event exceeds configured limit of {limit} bytes before encoding"
@@ -323,7 +326,7 @@ def explain(error: Exception) -> str:
 
 
 def list_errors(errors: list[str]) -> str:
-    """Return several errors as Go's multierror prints them; "" if there are none."""
+    """Join error messages in the format of HashiCorp's go-multierror; return "" for no errors."""
     if not errors:
         return ""
     plural = "" if len(errors) == 1 else "s"

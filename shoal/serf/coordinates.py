@@ -38,7 +38,7 @@ class Coordinates:
         return 0 if self._client is None else self._client.stats.resets
 
     def of(self, name: str) -> Coordinate | None:
-        """Return the last received coordinate of a member."""
+        """Return the last coordinate received from the member `name`, or None if there is none."""
         return self._received.get(name)
 
     def learn(self, name: str, rtt: float, payload: bytes) -> bool:

@@ -1,4 +1,4 @@
-"""An agent's keyring file and tags file, and a reader for hand-written JSON files.
+"""Reads and writes an agent's keyring file and tags file, and reads JSON configuration files.
 
 Files are replaced atomically, so that a crash at any moment leaves the old content or the new one.
 (Serf overwrites the files in place.) The module `snapshots` implements the agent's snapshot file.
@@ -39,8 +39,8 @@ def replace(path: Path, content: bytes, mode: int = 0o600) -> None:
     The file keeps its owner and group, if the process has permission to set them.
 
     Raises:
-        OSError: The file can't be written. The old content is unchanged, unless only the final sync
-            of the directory failed.
+        OSError: The file can't be written. The file normally keeps its old content. However, if the
+            last step (the fsync of the directory) fails, the file already has the new content.
     """
     path = path.resolve()  # so that a symbolic link is not replaced by a file
     new = path.with_name(path.name + ".new")

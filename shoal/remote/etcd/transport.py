@@ -51,8 +51,8 @@ class Channel(Protocol):
     ) -> Stream:
         """Open a stream.
 
-        `receive` is called on the running event loop with each message, and finally with the
-        `RpcError` that ended the stream.
+        `receive` is called with each message that arrives. When the stream ends, `receive` is
+        called with an `RpcError`. These calls run on the event loop that opened the stream.
         """
 
     def close(self) -> None:

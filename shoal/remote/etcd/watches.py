@@ -1,9 +1,9 @@
-"""All watches of a client, on one stream to the current endpoint.
+"""Multiplexes all watches of an etcd client over one gRPC stream to the current endpoint.
 
-Each call of `Store.changes` returns the next changes after a given revision. The etcd watch
-(`Subscription`) that serves the call stays open for a few seconds after the call returns, so that a
-call that continues from the returned revision can reuse the watch. If a watch fails, the next call
-creates a new watch that starts after the revision passed to that call.
+Each call of `Store.changes` returns the next changes after a given revision. An etcd watch
+(`Subscription`) supplies the changes, and stays open for a few seconds after the call returns. If
+the next call continues from the returned revision, that call reuses the watch. If the watch has
+failed, the next call creates a new watch.
 """
 
 from __future__ import annotations
@@ -46,7 +46,8 @@ class Subscription:
         events: The events that were received and that `take` has not yet returned.
         end: The reason why the subscription ended; None while it is active.
         is_compacted: Whether the subscription ended because etcd compacted the requested revisions.
-        on_response: Called after each response, and when the stream ends.
+        on_response: An optional callback, which runs after each of etcd's responses to this watch,
+            and when the stream ends.
     """
 
     def __init__(self, selection: tuple[bytes, bytes], revision: int) -> None:
@@ -154,10 +155,10 @@ class WatchStream:
             self._stream.send(cancel.SerializeToString())
 
     def maintain(self) -> None:
-        """Cancel subscriptions unused for `IDLE_TIME`, and request a progress notification.
+        """Cancel idle subscriptions, and request a watch progress notification from etcd.
 
-        If the stream has no subscription left, and none was created since the previous call, close
-        the stream instead of requesting a notification.
+        A subscription is idle if it has been unused for `IDLE_TIME` seconds. If no subscription is
+        left, and none was created since the previous call of this method, close the stream.
         """
         now = self._loop.time()
         for key, idle in tuple(self._idle.items()):
