@@ -1,10 +1,11 @@
 """Latency filters, which reduce each peer's last few round trip times to one value.
 
 The filters store at most `window` floats for each of at most `peers_max` peers. When `peers_max`
-peers are stored, a new peer replaces the peer that was added first. This module is independent of
-coordinates.
+peers are stored, a new peer replaces the peer that was added first. The filters use only round trip
+times, and no coordinates.
 
-Source: serf/coordinate latencyFilter (median of 3); Ledlie (2006), moving percentile.
+Source: `latencyFilter` in serf/coordinate, which takes the median of three samples, and the moving
+percentile filter of Ledlie (2006).
 """
 
 from __future__ import annotations
@@ -20,8 +21,9 @@ class LatencyFilters:
 
     Attributes:
         window: The number of samples stored per peer; >= 0, and 0 disables the filter.
-        percentile: Selects which of a peer's stored round trip times `push` returns. The value is
-            a fraction below 1: 0 selects the shortest time, and 0.5 selects the upper median.
+        percentile: Selects which of a peer's stored round trip times `push` returns. The percentile
+            is given as a fraction below 1. For example, 0 selects the shortest time, and 0.5
+            selects the upper median.
         peers_max: The maximum number of peers; >= 1.
     """
 

@@ -1,8 +1,8 @@
 """Parse tables of measured round trip times, with optional node names.
 
-The table must be a square matrix. Numbers may be separated by white space, commas, semicolons or
-tabs, and have decimal points or decimal commas; the first row and column may be names. Ambiguous
-input is rejected.
+The table must be a square matrix. Cells may be separated by white space, commas, semicolons or
+tabs. Numbers may use a decimal point or a decimal comma. The first row and the first column may
+contain node names. Ambiguous input is rejected.
 
 For a pair of nodes that was not measured (a missing pair), the cell is empty or contains -1, `nan`,
 `inf`, `NA` or `-`.
@@ -59,7 +59,8 @@ def read_table(text: str) -> tuple[tuple[tuple[float, ...], ...], tuple[str, ...
 
     Raises:
         ValueError: `text` is not a square matrix of at least two nodes, contains values that are
-            not times, or is ambiguous. If one line is at fault, the message names that line.
+            not times, or is ambiguous. For an invalid value or a row of the wrong length, the
+            message includes the line number.
 
     >>> read_table("paris;london\n0;10,5\n10,5;-1")
     (((0.0, 10.5), (10.5, nan)), ('paris', 'london'))

@@ -28,14 +28,15 @@ a `Version` key is read as version 1.
 ERROR_RESTORED_MIN = 0.3
 """The minimum error estimate of a restored coordinate.
 
-With this error estimate, about ten round trip samples confirm or correct the restored position.
+The restored position may be out of date. A larger error estimate gives new samples more weight, so
+that they correct the position sooner.
 """
 
 ERROR_PER_HOUR = 0.1
 """The amount added to a saved coordinate's error estimate for each hour since the export."""
 
 ROUND_TRIPS_AGE_MAX = 3600.0
-"""The maximum age in seconds of a saved state whose round trip times are still restored."""
+"""Saved round trip times are not restored if the saved state is older than this many seconds."""
 
 
 @attrs.frozen
@@ -98,7 +99,7 @@ def _round_trips(pair: object) -> tuple[str, tuple[float, ...]]:
 
 
 def aged(memory: Memory, *, age: float, error_max: float) -> Memory:
-    """Return a copy of `memory` that is adjusted for having been saved `age` seconds ago.
+    """Return a copy of the saved state `memory`, adjusted for its age.
 
     The copy's error estimate is raised to at least `ERROR_RESTORED_MIN`, increased in proportion to
     `age`, and then capped at `error_max`. The round trip times are dropped if `age` exceeds

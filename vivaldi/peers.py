@@ -3,8 +3,7 @@
 The table holds the last coordinate of each peer. A distance estimate does not indicate whether the
 peer is reachable.
 
-Source: Consul's `?near=` sorting and its order of datacenters. The other features of `Peers` follow
-feature requests in Serf's issue tracker.
+Source: Consul, which sorts nodes (with the `?near=` parameter) and datacenters by distance.
 """
 
 from __future__ import annotations
@@ -54,13 +53,13 @@ class Peers:
         return self._coordinates.get(_check_name(peer))
 
     def put(self, peer: str, coordinate: Coordinate | None, *, datacenter: str = "") -> None:
-        """Add a peer, or update a known peer, which keeps its position in the insertion order.
+        """Add a peer, or update a known peer without changing the order of the peers.
 
         Args:
             peer: Name of the peer.
             coordinate: The peer's coordinate; None if unknown.
-            datacenter: The peer's datacenter, for `datacenters`. Each call replaces the stored
-                value, so pass the datacenter with each new coordinate.
+            datacenter: The peer's datacenter, which the `datacenters` method uses. Each call
+                replaces the stored datacenter, so pass the datacenter with each new coordinate.
 
         Raises:
             InvalidCoordinate: The `space` or `dimensions` of `coordinate` differs from the table's,
@@ -165,7 +164,7 @@ class Peers:
 
         Args:
             origin: The coordinate from which distances are measured.
-            own: The local datacenter, if any. Its distance is treated as zero.
+            own: The local datacenter, if any. The distance to this datacenter is treated as zero.
 
         Raises:
             IncompatibleCoordinates: The `space` or `dimensions` of `origin` differs from the

@@ -3,8 +3,8 @@
 To publish a coordinate means to store it in a service catalog, such as Consul's. Publishing does
 not affect pings: each ping acknowledgement should still carry the current `Client.coordinate`.
 
-This module owns the coordinate that was last published and the rule that decides whether a change
-is significant. Publishing every update would put too much load on a cluster.
+Publishing every update would put too much load on a cluster. `Publisher` therefore stores the last
+published coordinate, and decides whether a new coordinate differs significantly from that one.
 
 Source: Ledlie (2006), application-level coordinates; the thresholds are Shoal's own.
 """
@@ -21,12 +21,16 @@ class Publisher:
 
     The first coordinate is always published, and so is a coordinate whose space or dimensions
     differ from the last published coordinate. Any other coordinate is published in either of two
-    cases. In the first case, the coordinate has moved by more than `distance_min`, and also by more
-    than `share` times the norm of the last published coordinate. The movement is the sum of the
-    changes in vector, height and adjustment. The norm approximates the typical distance to other
-    nodes, because the default profile keeps the centroid at the origin. In the second case, the
-    error estimate has changed by more than the sum of 0.05 and half of the last published error
-    estimate.
+    cases:
+
+    - The coordinate has moved by more than `distance_min`, and also by more than `share` times the
+      last published coordinate's distance from the origin. The movement is the sum of the changes
+      in vector, height and adjustment.
+    - The error estimate has changed by more than 0.05 + e / 2, where e is the last published error
+      estimate.
+
+    The default update rule keeps the nodes centred on the origin, so a node's distance from the
+    origin approximates its typical distance to other nodes.
 
     Args:
         share: The movement threshold as a fraction of the last published coordinate's distance from

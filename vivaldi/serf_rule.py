@@ -1,16 +1,18 @@
-"""Serf's coordinate update rule, with bit-identical results; `Config.serf()` selects the rule.
+"""Serf's coordinate update rule, which `Config.serf()` selects. Results match Serf's bit for bit.
 
-An update filters the RTT, applies the spring force, updates the adjustment, applies gravity, and
-resets a coordinate that is no longer finite. The rule keeps Serf's weaknesses too, because a node
-in a pool of Serf agents should behave like those agents. `SteadyRule` is more accurate and more
-stable.
+An update first filters the round trip time (RTT). The update then moves the coordinate towards or
+away from the peer (the spring force), recomputes the adjustment, and pulls the coordinate towards
+the origin (gravity). A coordinate that is no longer finite is reset.
+
+The rule deliberately keeps Serf's weaknesses, because a node in a pool of Serf agents should behave
+like those agents. `SteadyRule` is more accurate and more stable.
 
 Deviation: with a latency filter of size 0, Serf panics, whereas this rule uses the newest sample.
 Deviation: this rule stores the round trip times of at most `Config.peers_max` peers, whereas Serf
 stores each peer's round trip times until that peer is removed.
 
-Source: serf/coordinate, described in the Vivaldi paper (2004), section 2.5, with the height vector
-of section 5.4, the adjustment of Lee et al. and the gravity of Ledlie et al. (2007).
+Source: serf/coordinate, which implements section 2.5 of the Vivaldi paper (2004) and the height
+vectors of section 5.4. The adjustment comes from Lee et al., and gravity from Ledlie et al. (2007).
 """
 
 # Comparisons are written out: `min` and `max` are calls, and would slow each update by a fifth.
@@ -33,7 +35,10 @@ FLOOR = 1e-6
 """The lower bound for two divisors: the RTT in seconds, and the sum of both nodes' errors."""
 
 NANOSECONDS_END = float(1 << 63)
-"""The number of nanoseconds at which a Go duration overflows; amd64 then gives `OVERFLOWN`."""
+"""The number of nanoseconds at which a Go duration overflows.
+
+On amd64, converting a float of at least this size to a Go duration results in `OVERFLOWN`.
+"""
 
 OVERFLOWN = -9223372036.0 - 0.854775808
 """The most negative Go duration, in seconds."""
@@ -96,12 +101,14 @@ class SerfRule:
     def update(self, peer: str, other: Coordinate, rtt: float) -> Coordinate:
         """Update the coordinate from a peer's coordinate and RTT, and return the new coordinate.
 
-        The caller must have checked that `other` has the local space and dimensions.
+        The caller must have checked that `other` has the same space and dimensions as the local
+        coordinate.
 
-        This method is a copy of `_update_any` that is unrolled for eight dimensions; unusual
-        samples fall back to `_update_any`. The unrolled code gives bit-identical results in half
-        the time. The code assigns at most three expressions per statement, because CPython would
-        build a temporary tuple for four or more.
+        This method is a copy of `_update_any` that is unrolled for eight dimensions. The method
+        calls `_update_any` for any other number of dimensions, and for edge cases such as two nodes
+        at the same position. The unrolled code gives bit-identical results in half the time. The
+        code assigns at most three expressions per statement, because CPython would build a
+        temporary tuple for four or more.
         """
         own = self.coordinate
         if len(other.vector) != 8:
@@ -271,7 +278,7 @@ added: Callable[[list[float], float], float] = (
 
 
 def truncated(distance: float) -> float:
-    """Return seconds truncated to whole nanoseconds, as in a Go duration.
+    """Truncate `distance`, which is in seconds, to whole nanoseconds, as a Go duration does.
 
     >>> truncated(0.0123456789999)
     0.012345678

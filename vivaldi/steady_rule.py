@@ -1,30 +1,30 @@
 """The default update rule: accurate, stable, and resistant to false coordinates.
 
-Samples move a *working* coordinate, and peers receive a *smoothed* coordinate. A sample's
-*residual* is the difference between the measured and the estimated round trip time (RTT). The
-*typical* RTT is the moving average of this node's samples. The command
-`python -m tests.benchmarks.vivaldi_figures` compares the accuracy of this rule and Serf's rule.
-This rule differs from Serf's rule in the following ways:
+Each sample moves an internal *working* coordinate by one *step*. Peers receive the *smoothed*
+coordinate, which is a moving average of the working coordinate. A sample's *residual* is the
+difference between the measured and the estimated round trip time (RTT). The *typical* RTT is the
+moving average of this node's samples. The command `python -m tests.benchmarks.vivaldi_figures`
+compares the accuracy of this rule and Serf's rule. This rule differs from Serf's rule in the
+following ways:
 
-1. Each step is weighted by the typical RTT divided by the sampled RTT, up to `NEAR_MAX`. The
+1. Each step is multiplied by typical RTT / sampled RTT. This factor is capped at `NEAR_MAX`. The
    weighting reduces relative errors, and favours nearby peers, which are the peers that
    applications usually select.
-2. Vector and height move together, so that the estimate changes by exactly the spring force
-   (the height vectors of the Vivaldi paper, section 5.4).
-3. A sample gets little or no weight if its residual is many times larger than the local error
-   estimate predicts. For this test, the residual is divided by the sum of the sampled and the
-   typical RTT, because samples from nearby peers would otherwise get too little weight. A node
-   whose error estimate is `LOST` or more skips this test, so that the node recovers after false
-   samples or a network change.
-4. A peer's fields are checked for sign and range, and an error below `CLAIM_MIN` is raised to
-   `CLAIM_MIN`.
-5. The smoothed coordinate is a moving average of the working coordinate. The larger the error
-   estimate, the faster the average follows the working coordinate, up to a limit that falls as the
-   node collects samples.
-6. If the test in item 3 gives a sample more than half of the full weight, a small fraction of the
-   peer's position is subtracted from the local position. This *centring* keeps the centroid of all
-   nodes at the origin. There is no other pull towards the origin, because such a pull would shrink
-   distances.
+2. A step is split between the vector and the height, so that the estimated RTT changes by exactly
+   the size of the step. Section 5.4 of the Vivaldi paper describes this method.
+3. An outlier test gives a sample little or no weight if the sample's residual is many times larger
+   than the local error estimate predicts. The test divides the residual by the sum of the sampled
+   and the typical RTT, because samples from nearby peers would otherwise get too little weight. A
+   node whose error estimate is `LOST` or more skips this test, so that the node recovers after
+   false samples or a network change.
+4. Each field of a peer's coordinate must be within its valid range. If a peer reports an error
+   estimate below `CLAIM_MIN`, the rule uses `CLAIM_MIN` instead.
+5. The coordinate is smoothed. The larger the error estimate, the faster the smoothed coordinate
+   follows the working coordinate. The maximum speed decreases as the node collects samples.
+6. An update subtracts a small fraction of the peer's position from the local position. This
+   *centring* keeps the centroid of all nodes near the origin. Centring is skipped if the outlier
+   test reduces the sample's weight to half or less. There is no other pull towards the origin,
+   because such a pull would shrink distances.
 
 Invariants: all fields are finite, errors are within [ERROR_MIN, error_max], heights are within
 [height_min, rtt_max], and the vector is no longer than `REACH` times rtt_max. One sample moves the
@@ -75,7 +75,7 @@ The relative residual is |sampled RTT - estimated RTT| / (sampled RTT + average 
 """
 
 DOUBT_ERROR_MIN = 0.15
-"""The outlier test (see `DOUBT_SCALE`) uses this value if the local error is smaller."""
+"""The outlier test (see `DOUBT_SCALE`) treats a smaller local error estimate as this value."""
 
 DOUBT_MIN = 0.3
 """When the local error is updated, an outlier keeps at least this fraction of its weight."""
@@ -111,9 +111,10 @@ than `Config.averaging`.
 """
 
 SAMPLES_MAX = 400
-"""The upper limit of the sample count, which controls how strongly the coordinate is smoothed.
+"""The upper limit of the sample count.
 
-While the local error is at least `LOST`, each sample reduces the count by `FOLLOWED_SAMPLES`.
+A higher count makes the smoothed coordinate change more slowly (see `FOLLOWED_SAMPLES`). While the
+local error is at least `LOST`, each sample reduces the count by `FOLLOWED_SAMPLES`.
 """
 
 SETTLED = 0.1
@@ -149,8 +150,8 @@ def check_ranges(other: Coordinate, config: Config) -> None:
 class SteadyRule:
     """Updates one node's coordinate with the default rule.
 
-    Samples move an internal (working) coordinate. Peers receive a moving average of the working
-    coordinate (the smoothed coordinate).
+    Samples move an internal (working) coordinate. Peers receive the smoothed coordinate, which is a
+    moving average of the working coordinate.
 
     Attributes:
         coordinate: The smoothed coordinate, which is sent to peers.
@@ -184,7 +185,7 @@ class SteadyRule:
 
     @property
     def working(self) -> Coordinate:
-        """The unsmoothed coordinate that samples move; `coordinate` is its moving average."""
+        """The unsmoothed coordinate, of which `coordinate` is a moving average."""
         return Coordinate(self._vector, self._error, 0.0, self._height, self._config.space)
 
     def replace(self, coordinate: Coordinate) -> None:
@@ -201,7 +202,8 @@ class SteadyRule:
     def update(self, peer: str, other: Coordinate, rtt: float) -> Coordinate:
         """Update the coordinate from a peer's coordinate and RTT, and return the new coordinate.
 
-        The caller must have checked that `other` has the local space and dimensions.
+        The caller must have checked that `other` has the same space and dimensions as the local
+        coordinate.
         """
         config = self._config
         rtt_max = config.rtt_max
