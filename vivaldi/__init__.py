@@ -1,17 +1,20 @@
-"""Vivaldi network coordinates, with which each node estimates its round trip time to any other.
+"""Vivaldi network coordinates, which estimate the round trip time between any two nodes.
 
-A node sends its coordinate with every response, and measures the round trip time of each of its
-requests. From these measurements alone, `Client` adjusts the node's coordinate until distances
-between coordinates predict round trip times, even to peers that were never measured.
+The application includes the local node's coordinate in its responses, and measures the round trip
+time of its requests. The application passes each measurement to `Client`, along with the peer's
+coordinate. `Client` adjusts the local coordinate until distances between coordinates predict round
+trip times, even to peers that were never measured.
 
-The package is pure, synchronous and deterministic, and has no sockets, clock or queue. The same
+The package is synchronous and deterministic, and uses no sockets, clock or queue. The same
 constructor arguments, seed and samples give bit-identical results. The objects are not thread-safe,
 and make no callbacks. A sample (a peer's coordinate and a measured round trip time) is either used
 or rejected with `SampleRejected`.
 
-- `Client` with `Config()` is accurate, stable and resistant to false coordinates. With
-  `Config.serf()`, its results are bit-identical to Serf's, for use in Serf or Consul pools. Clients
-  with either configuration (profile) accept each other's coordinates.
+- `Client` with `Config()` is accurate and stable, and limits the influence of a peer that reports a
+  false coordinate. `Config.serf()` selects Serf's algorithm, for use in Serf or Consul pools. That
+  algorithm's results are bit-identical to Serf's, except for the random direction in which a node
+  moves when two nodes have the same position. These two configurations are called profiles, and one
+  cluster can mix both profiles.
 - `Coordinate`: a node's position; treat it as immutable. `encode` and `decode` convert it to and
   from Serf's ping payload.
 - `Peers`: sorts peers and datacenters by distance, and finds the peers within a given distance.
@@ -23,7 +26,7 @@ The model has limits. Real networks violate the triangle inequality: for 79 % of
 the PlanetLab data set of measured round trip times, a path through a third node is faster than the
 direct path. If a proxy responds on behalf of a peer, the sample measures only the time to the
 proxy. An estimate does not indicate whether a peer is reachable. `Client.interval_to` returns a
-confidence band for an estimate.
+confidence band: a range that is likely to contain the true round trip time.
 
 >>> from random import Random
 >>> from vivaldi import Client, Coordinate

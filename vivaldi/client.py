@@ -1,8 +1,9 @@
 """The Vivaldi client, which updates one node's coordinate from round trip time samples.
 
-This module validates the samples and maintains the statistics for both update algorithms. The
-default algorithm in steady_rule.py, or Serf's algorithm in serf_rule.py, computes the new
-coordinate. The client does not store peers' coordinates; use `Peers` to store them.
+This module checks each sample's space and dimensions, and counts accepted and rejected samples. The
+default algorithm in steady_rule.py, or Serf's algorithm in serf_rule.py, checks the sample's values
+and computes the new coordinate. The client does not store peers' coordinates; use `Peers` to store
+them.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ BAND_FACTOR = 1.6
 The band ranges from estimate / r to estimate * r, where r is 1 + `BAND_FACTOR` * error. Here, error
 is the root mean square of the two nodes' error estimates.
 
-With this factor, the band contains the true RTT for at least 80 % of the pairs in the PlanetLab
-data set.
+With this factor, the band contains the true RTT for at least 80 % of the node pairs in the
+PlanetLab data set, once the coordinates have converged.
 """
 
 
@@ -91,12 +92,13 @@ class Client:
     def interval_to(self, other: Coordinate) -> Interval:
         """Return the estimated round trip time with its confidence band.
 
-        In the PlanetLab data set, the band contains the true round trip time for at least 80 % of
-        the node pairs. The band does not indicate whether the peer can be reached.
+        Once the coordinates have converged, the band contains the true round trip time for at least
+        80 % of the node pairs in the PlanetLab data set. The band does not indicate whether the
+        peer can be reached.
 
         Args:
-            other: The coordinate of a peer. If its error estimate is out of range,
-                `Config.error_max` is used instead.
+            other: The coordinate of a peer. If `other.error` is not between 0 and
+                `Config.error_max`, `Config.error_max` is used instead.
 
         Raises:
             IncompatibleCoordinates: `other` has a different `space` name or number of dimensions.
@@ -122,7 +124,8 @@ class Client:
         Raises:
             InvalidCoordinate: `other` has a different `space` name or number of dimensions, or a
                 field that is not finite; see the exception's `reason`. The default profile also
-                rejects a field that is out of range.
+                rejects a negative error or height, an error above `Config.error_max`, and a height,
+                adjustment or vector that is too large for `Config.rtt_max`.
             InvalidRtt: `rtt` is out of range or NaN.
 
         Complexity: O(dimensions).
@@ -162,8 +165,8 @@ class Client:
 
         Raises:
             InvalidCoordinate: `coordinate` has a different `space` name or number of dimensions, or
-                a field that is not finite. The default profile also rejects a field that is out of
-                range.
+                a field that is not finite. The default profile also applies the same range checks
+                as in `update`.
         """
         check_coordinate(coordinate, "coordinate")
         self._check_own(coordinate, self._rule.check)
@@ -217,7 +220,7 @@ class Client:
         self._rule.filters.restore(younger.round_trips, self.config.rtt_max)
 
     def check_invariants(self) -> None:
-        """Assert the invariants that hold between inputs; for tests, not for production."""
+        """Assert the invariants that hold between method calls. Use this method only in tests."""
         own = self.coordinate
         assert len(own.vector) == self._dimensions
         assert own.is_finite, own

@@ -35,9 +35,9 @@ class Config:
             estimate. Serf: 1.5.
         error_step: The maximum weight of a sample in the moving average of the error (ce in the
             Vivaldi paper); 0 < ce <= 1. Serf: 0.25.
-        position_step: The maximum distance by which one sample moves the coordinate, as a fraction
-            of the residual (measured RTT minus estimated RTT). The Vivaldi paper calls this
-            parameter cc; 0 < cc <= 1. Serf: 0.25.
+        position_step: The maximum size of the step towards or away from a peer after one sample.
+            The size is a fraction of the residual (measured RTT minus estimated RTT). The Vivaldi
+            paper calls this parameter cc; 0 < cc <= 1. Serf: 0.25.
         height_min: The minimum height of a coordinate (the latency of the node's access link), in
             seconds; from 0 to `rtt_max`. Serf: 10 microseconds.
         filter_window: The number of round trip times stored per peer; 0 to 1024, and 0 means no
@@ -59,7 +59,7 @@ class Config:
             fraction of the distance between them; 0 < averaging <= 1. Default profile only.
         centring: Each update subtracts up to this fraction of the peer's position from the local
             position; 0 <= centring < 0.05. The subtraction keeps the centroid of all nodes near the
-            origin. The effective value is at most a twentieth of `position_step`. Default profile
+            origin. A value above `position_step` / 20 is reduced to that limit. Default profile
             only.
         adjustment_window: The number of recent residuals (measured RTT minus unadjusted estimate)
             to store; 0 to 1024, and 0 means no adjustment. `Coordinate.adjustment` is half the mean

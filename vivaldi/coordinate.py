@@ -68,11 +68,12 @@ class Coordinate:
     tenth of the update time.
 
     Attributes:
-        vector: The Euclidean part, in seconds, as a tuple of length `dimensions`.
+        vector: The node's position in Euclidean space, as a tuple of `dimensions` values in
+            seconds.
         error: The node's estimate of its own error, as a fraction of the round trip time; 0.0 is
             perfect, and a node without samples has `Config.error_max` (by default 1.5).
-        adjustment: Seconds added to each distance estimate; may be negative. Only a client with
-            `Config.serf()` produces a non-zero adjustment.
+        adjustment: Seconds added to each distance estimate; may be negative. Only a client with the
+            Serf profile (see `Config.serf`) produces a non-zero adjustment.
         height: The latency of the node's access link to the network core, in seconds; >= 0.
         space: The name of the coordinate space, such as "lan" or "wan". The name is not sent to
             peers. Distances are defined only between coordinates of the same space.
@@ -123,7 +124,7 @@ class Coordinate:
         return all(map(isfinite, (*self.vector, self.error, self.adjustment, self.height)))
 
     def is_compatible_with(self, other: Coordinate) -> bool:
-        """Return whether `other` has the same space and dimensions, so that a distance exists."""
+        """Return whether `other` has the same space and dimensions, as `distance_to` requires."""
         return len(self.vector) == len(other.vector) and self.space == other.space
 
     def distance_to(self, other: Coordinate) -> float:
@@ -194,7 +195,8 @@ class Coordinate:
         """Decode a coordinate from the payload of a ping's acknowledgement.
 
         As in Serf, missing fields are zero, and unknown fields and trailing bytes are ignored.
-        `Client.update` checks whether the coordinate is plausible.
+        This method does not check the ranges of the decoded values; `Client.update` validates the
+        coordinate.
 
         Args:
             payload: The bytes from `encode` or from a Serf agent; at most `PAYLOAD_BYTES_MAX`

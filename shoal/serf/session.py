@@ -1,4 +1,4 @@
-"""The sans-I/O state of one RPC connection, which decodes requests and encodes responses.
+"""Decodes the requests and encodes the responses of one Serf RPC connection, without I/O.
 
 This module owns the framing, the handshake and the authentication. A `Session` also tracks the
 client's event subscriptions (streams), its log subscription (monitor), and the queries to which the
@@ -6,9 +6,11 @@ client may respond. The caller executes the requests that `next_request` returns
 responds with each request's sequence number.
 
 The client's input is untrusted. The session rejects a failed handshake, a failed authentication and
-an unknown command with Serf's error messages. In the cases where Serf disconnects the client, the
-session ends and `over` holds the reason. A session holds at most `REQUEST_SIZE_MAX` bytes of
-undecoded input and `PENDING_MAX` queries. The caller limits the number of streams to `STREAMS_MAX`.
+an unknown command with Serf's error messages. As in Serf, the session ends after a malformed
+request, a command before the handshake, or an unknown command from an authenticated client. The
+session also ends if the undecoded input exceeds `REQUEST_SIZE_MAX` bytes (`STRANGERS_SIZE_MAX`
+before authentication). `Session.over` then holds the reason. A session remembers at most
+`PENDING_MAX` queries. The caller limits the number of streams to `STREAMS_MAX`.
 
 Source: serf's cmd/serf/command/agent/ipc.go; field order and messages match Serf 0.9.4.
 """
@@ -79,8 +81,8 @@ class Session:
     Attributes:
         over: The reason why the session has ended, or "" while the session is open. Once `over` is
             set, the caller must send the bytes from `take` and close the connection.
-        streams: Data that the caller stores for each event subscription, by the sequence number of
-            the `stream` request that opened the subscription.
+        streams: Data that the caller stores for each event subscription. The key is the sequence
+            number of the `stream` request that opened the subscription.
         monitor: The sequence number of the `monitor` request that subscribed to the log, or None.
     """
 
@@ -269,8 +271,8 @@ class Session:
 def check_begun(value: bytearray) -> None:
     """Reject a msgpack array or map whose header declares more than `ELEMENTS_MAX` elements.
 
-    Otherwise the session would wait for those elements until the client has sent `REQUEST_SIZE_MAX`
-    bytes.
+    Without this check, the session would wait for those elements until the client has sent
+    `REQUEST_SIZE_MAX` bytes.
 
     Raises:
         ValueError: The header claims too many elements.
@@ -282,7 +284,7 @@ def check_begun(value: bytearray) -> None:
 
 
 def encoded(text: str) -> bytes:
-    """Encode a string as UTF-8, restoring invalid bytes with `surrogateescape`."""
+    """Encode a string as UTF-8 with the `surrogateescape` error handler."""
     return text.encode("utf-8", "surrogateescape")
 
 

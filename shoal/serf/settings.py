@@ -50,7 +50,7 @@ def events_config(options: Options) -> serfevents.Config:
 
 
 def given(options: Options, *names: str) -> dict[str, Any]:
-    """Return the values of the named options that are not None, with booleans as integers."""
+    """Return the named options as a dict. Omit None values, and convert booleans to integers."""
     values = {name: getattr(options, name) for name in names}
     return {
         name: int(value) if isinstance(value, bool) else value

@@ -76,7 +76,9 @@ class SnapshotFile:
     def append(self, record: Record) -> None:
         """Buffer a record, to be written to the snapshot file within `FLUSH_INTERVAL` seconds.
 
-        A `Leave` record is written and synced immediately.
+        A record that would not change the saved state is dropped. A `Leave` record is written and
+        synced immediately. After a `Leave`, only `Clock` records are written until `resume` is
+        called.
         """
         lines = self._snapshot.append(record)
         if not self._snapshot.is_incomplete:  # otherwise the whole file is rewritten
