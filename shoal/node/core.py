@@ -350,7 +350,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         return ()
 
     async def _relay(self, data: bytes) -> Answer:  # noqa: ARG002 - for subclasses
-        """Reject a request that is addressed to another cluster; a subclass may forward it."""
+        """Reject a `RequestKind.RELAY` request; a subclass may handle the request instead."""
         return Refused("this node knows no other cluster to forward the request to")
 
     @property

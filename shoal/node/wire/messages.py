@@ -54,7 +54,11 @@ class RequestKind(IntEnum):
     WATCH = 6
     """A long poll for the changes after a cursor; see `encode_watch`."""
     RELAY = 7
-    """A request for another cluster; the application defines how a server handles it."""
+    """A request that the application on the server handles, instead of the store.
+
+    The Consul agent uses this kind for logins, keyring operations and requests for other
+    datacenters. A server whose application has no handler rejects the request.
+    """
 
 
 class Hello(NamedTuple):
