@@ -304,7 +304,7 @@ class StoreClient:
         Raises:
             ConnectionError: The server may or may not have executed the request.
         """
-        server = self._leader_tracker.choose(kind, "")
+        server = self._choose(kind, "")
         if not server:
             raise Unsent("no server is known")
         try:
@@ -382,7 +382,7 @@ class StoreClient:
         # A request that is in flight at the deadline may still reach the server.
         with suppress(TimeoutError), self.clock.limit(until):
             while not self._over:
-                server = self._leader_tracker.choose(kind, server)
+                server = self._choose(kind, server)
                 began = self.clock.time()
                 try:
                     if server:
@@ -440,6 +440,10 @@ class StoreClient:
             LOGGER.warning(
                 "%s: a call is waiting for the store: %s", self._name, self._explained(why)
             )
+
+    def _choose(self, kind: RequestKind, last: str) -> str:
+        """Return the server to contact, or "" if none is known. A subclass may override this."""
+        return self._leader_tracker.choose(kind, last)
 
     def _attempt(self, server: str, kind: RequestKind, data: bytes) -> Awaitable[Answer]:
         """Send a request to a server once.
