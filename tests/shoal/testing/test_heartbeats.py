@@ -60,6 +60,7 @@ def test_a_follower_notifies_a_watch_promptly():
 def test_writes_in_place_of_heartbeats_cause_no_election():
     async def main(name, address, *others):
         async with node_of(name, address, others) as node:
+            await asyncio.sleep(5)  # until every server has received the first leader's term
             for number in count():
                 await node.put(name, b"")
                 print("term", node.machine.store.raft.term)
