@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable
-from math import inf
+from math import ceil, inf
 from time import perf_counter, time
 
 
@@ -58,11 +58,11 @@ class Traffic:
 
     @property
     def latency(self) -> tuple[int, float, int]:
-        """The minimum, average and maximum latency, in milliseconds."""
+        """The minimum, average and maximum latency in milliseconds; the maximum is rounded up."""
         if not self.answered:
             return 0, 0.0, 0
         average = round(1000 * self.waited / self.answered, 4)
-        return int(1000 * self.shortest), average, int(1000 * self.longest)
+        return int(1000 * self.shortest), average, ceil(1000 * self.longest)
 
     def ask(self) -> None:
         """Count a request."""
