@@ -33,11 +33,12 @@ class KeyValueAPI:
     """The methods that read, write and watch the keys of a replicated store.
 
     A write is sent to the leader automatically. While there is no leader, a read or write waits, up
-    to the request timeout. A stale read needs no leader. A write is applied at most once. If the
-    store rejects a write, the method raises `StoreRefused`, except that `execute` returns the
-    `Refusal`. If no response arrives in time, a write raises `OutcomeUnknown` if it may have been
-    applied, and `NoAnswer` otherwise. A call can be cancelled at any time, but a cancelled write
-    may still be applied.
+    to the request timeout. A stale read from Shoal's servers needs no leader.
+
+    A write is applied at most once. If the store rejects a write, the method raises `StoreRefused`,
+    except that `execute` returns the `Refusal`. If no response arrives in time, a write raises
+    `OutcomeUnknown` if it may have been applied, and `NoAnswer` otherwise. A call can be cancelled
+    at any time, but a cancelled write may still be applied.
     """
 
     if TYPE_CHECKING:
@@ -51,7 +52,7 @@ class KeyValueAPI:
         Args:
             key: The key.
             stale: Read from a single replica, which may be out of date. If this node is a server,
-                the node reads its own replica. A stale read needs no quorum.
+                the node reads its own replica. Only with `etcd://` does the read need a leader.
         """
         return expect(await self._backend.read(Get(key), stale=stale), GetOk).entry
 

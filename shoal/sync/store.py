@@ -28,7 +28,7 @@ class StoreMethods(BlockingWrapper[_Original]):
         Args:
             key: The key.
             stale: Read from a single replica, which may be out of date. If this node is a server,
-                the node reads its own replica. A stale read needs no quorum.
+                the node reads its own replica. Only with `etcd://` does the read need a leader.
         """
         return self._run(self._original.get(key, stale=stale))
 
