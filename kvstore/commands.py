@@ -603,7 +603,10 @@ class DropRole(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class SetToken(Plain):
-    """Create or replace a token. Pass the token's accessor ID as `actor` to use its permissions.
+    """Create or replace a token.
+
+    To run a command with the token's permissions, pass the token's accessor ID as the `actor`
+    argument of `Store.apply` or `Store.query`.
 
     Result: `Ok`. Refusals: `Denied`, `Malformed`.
     """

@@ -1,8 +1,8 @@
 """The `Memberlist` state machine: one member of a cluster, without sockets, clock or threads.
 
-This module contains the inputs, their validation, and the setup of the components. The protocol
-rules are in membership.py (member states), detector.py (probes), dissemination.py (gossip),
-exchange.py (streams) and healing.py (lost members).
+This module contains the state machine's public methods, which validate their arguments and delegate
+to other modules. The protocol rules are in membership.py (member states), detector.py (probes),
+dissemination.py (gossip), exchange.py (streams) and healing.py (lost members).
 """
 
 from __future__ import annotations

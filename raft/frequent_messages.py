@@ -1,10 +1,10 @@
 """The fast path of `raft.codec` for `AppendEntries`, `Heartbeat` and their responses.
 
-Each function converts between one message class and its array elements, without looping over the
-table of fields (`_FIELDS`) that defines the encoding in `raft.codec`. A function returns None for
-any case that it does not handle, including every invalid message that it is given to decode, and
-`raft.codec` then uses the table. A property test checks that the fast path and the table give the
-same results.
+`raft.codec` encodes a message as a MessagePack array, by looping over a table of fields
+(`_FIELDS`). This module avoids that loop: it has one function to encode and one function to decode
+each of the four message types. A function returns None for any case that it does not handle,
+including every invalid message that it is given to decode, and `raft.codec` then uses the table. A
+property test checks that the fast path and the table give the same results.
 """
 
 from __future__ import annotations

@@ -114,9 +114,8 @@ class Network:
         If `running` is true, also check that each node is currently running.
 
         Raises:
-            ValueError: A name is unknown, or its node is not running although `running` is set. The
-                message suggests the closest known name in the first case, and `restart` in the
-                second case.
+            ValueError: A name is unknown, or `running` is true and a node has crashed. For an
+                unknown name, the message suggests a similar known name, if there is one.
         """
         for name in names:
             if name not in self._entered:

@@ -222,7 +222,7 @@ class Lock(Acquirable[Hold]):
 
 
 class Semaphore(Lock):
-    """A distributed semaphore: see `Node.semaphore`. Each hold is one permit."""
+    """A distributed semaphore: see `Node.semaphore`. Each acquisition takes one permit."""
 
 
 _Lock = TypeVar("_Lock", bound=Lock)

@@ -499,7 +499,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         return self._local_client
 
     def _on_output(self, output: object) -> None:
-        """Pass an output of the store to the `StoreServer` immediately; queue other outputs."""
+        """Pass the output types in `_FOR_SERVICE` directly to `StoreServer`; queue all others."""
         if isinstance(output, _FOR_SERVICE):
             if self._service is not None:  # the service is None while the node closes
                 self._service.take(output)
