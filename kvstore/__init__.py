@@ -1,12 +1,12 @@
 """A replicated, ordered key-value tree with revisions, watches, sessions and transactions.
 
-`Store` is a deterministic state machine for a replicated log. The store performs no I/O, and has no
-clock or timers. The store follows this contract:
+`Store` is a deterministic state machine for a replicated log. The store performs no I/O, sets no
+timers and never reads the system clock. The store follows this contract:
 
-1. In normal operation, only `apply` changes the state. `skip_to` and `continuation` also change the
-   state, and are used to restore a store. If replicas start with the same configuration and make
-   the same calls to `apply`, their results, changes, digests and snapshots are identical, byte for
-   byte.
+1. In normal operation, only `apply` changes the state. The methods `skip_to` and `continuation`
+   also change the state, and are used to restore a store. If replicas start with the same
+   configuration and make the same calls to `apply`, their results, changes, state hashes (`digest`)
+   and snapshots are identical, byte for byte.
 2. Every command from a log produces a result. A command that fails changes no data and returns a
    refusal, a value that describes the cause. An exception indicates a bug in the calling program.
    For example, `apply` raises if it is called without a log index and a field of the command has
@@ -14,10 +14,10 @@ clock or timers. The store follows this contract:
 3. The store's only source of time is the `now` argument of `apply`: a timestamp in milliseconds
    that the proposer of the command wrote into the log entry. Sessions and keys expire only when a
    `Tick` is applied; `next_tick` is the time to propose the next `Tick`.
-4. By default, a command's log index is also the revision of its changes. That number is used for
-   compare-and-set, for blocking queries, as the fencing token of a lock, and to identify the last
-   command in a snapshot. Each command's log index must be greater than the index of the previous
-   command.
+4. By default, a command's log index is also the revision of its changes. Revisions are used in
+   compare-and-set and in blocking queries, and serve as the fencing tokens of locks. A snapshot
+   records the log index of the last applied command. Each command's log index must be greater than
+   the index of the previous command.
 5. Reads have no side effects. `query` enforces the permissions of an actor (the accessor ID of
    the caller's ACL token). The other read methods bypass access control.
 6. `Config` and the quotas are part of the replicated state, because their limits can change the

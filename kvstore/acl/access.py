@@ -2,9 +2,9 @@
 
 This module holds the tables of policies, roles and tokens, and defines the permission that each
 store operation requires. Access is decided when a command is applied, using the tables at that
-point in the log. A command is therefore refused if an earlier log entry removed its token. In
-contrast, Consul checks access before it proposes a command, so Consul may apply a command whose
-token was removed after that check.
+point in the log. A command that requires a permission is therefore refused if an earlier log entry
+removed the caller's token. In contrast, Consul checks access before it proposes a command, so
+Consul may apply a command whose token was removed after that check.
 
 While access control is enabled, an unknown or expired token has no permissions, regardless of the
 default policy. A command that is applied without an actor (the accessor ID of the caller's token)
@@ -154,11 +154,13 @@ class Acl:
     # --- decisions
 
     def resolve(self, secret: str) -> str | None:
-        """Return the accessor ID of the token that has this secret, for use as `actor`.
+        """Return the accessor ID of the token that has this secret.
 
-        An empty secret resolves to the anonymous token. The result is None if no token has this
-        secret. In that case, the caller must reject the request, because passing `actor=None` would
-        run the request as the anonymous token.
+        Pass the result to `Store.apply` or `Store.query` as the `actor` argument. An empty secret
+        resolves to the anonymous token.
+
+        The result is None if no token has this secret. In that case, the caller must reject the
+        request, because passing `actor=None` would run the request as the anonymous token.
         """
         return self._by_secret.get(secret) if secret else ANONYMOUS
 
@@ -203,7 +205,7 @@ class Acl:
     ) -> Decision:
         """Decide whether an actor may perform an operation.
 
-        The returned decision also names the rule and the policy that apply.
+        If a rule applies, the returned decision names the rule and the policy that contains it.
 
         Args:
             actor: The accessor ID of the caller's token, or None for the anonymous token.

@@ -219,7 +219,7 @@ class Authorizer:
         self._reach: list[tuple[str, str | None]] | None = None
 
     def allows_key(self, key: str, level: int) -> bool:
-        """Return whether the policies grant at least the access level `level` on a key.
+        """Return whether the access level `level`, or a higher level, is granted on a key.
 
         This method is faster than `decide`, but does not report the reason.
         """
@@ -239,8 +239,8 @@ class Authorizer:
         An end of None means no upper bound.
 
         The subranges contain every readable key of the range, but may also contain unreadable keys.
-        A range read needs to scan only the subranges, so the read is cheap if the rules cover only
-        a small part of the store.
+        A range read therefore needs to scan only the subranges. If access is granted by default,
+        the only subrange is the whole range.
 
         Complexity: O(rules log rules) the first time, then O(subranges + log rules).
         """

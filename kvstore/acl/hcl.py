@@ -62,7 +62,7 @@ _DIGITS_MAX: Final = 40
 
 @frozen
 class Item:
-    """A named value in an HCL or JSON document, with the character offset at which it begins."""
+    """A name and its value in an HCL or JSON document, with the character offset of the name."""
 
     name: str
     value: Value
