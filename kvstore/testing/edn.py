@@ -161,7 +161,7 @@ def _value(text: str, found: re.Match[str], depth: int) -> tuple[Value, int]:
 
 
 def _items(text: str, opened: re.Match[str], depth: int) -> tuple[list[Value], int]:
-    """Return the values of the collection that `opened` starts, and the offset after its end."""
+    """Parse the collection whose opening bracket is `opened`; return its values and end offset."""
     closing = _CLOSING[opened["open"]]
     items: list[Value] = []
     place = opened.end()

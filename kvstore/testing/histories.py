@@ -40,7 +40,7 @@ class Operation:
     return have the same time, the call is ordered first, so the two operations are concurrent.
 
     Attributes:
-        client: Any label for the client; the HTML report has one row per client.
+        client: Any label for the client; the HTML report groups the operations by client.
         input: The request, in the form that the model expects.
         called: The time at which the request was sent.
         returned: The time at which the response arrived, which must not be before `called`. None
@@ -81,7 +81,7 @@ class _Call:
 
 
 class Recorder:
-    """Records a history, ordering the events by the calls of `called` and `returned`.
+    """Records a history in the order in which you report requests and responses.
 
     The recorder does not read a clock. The timestamp of a call or return is the number of calls and
     returns that were recorded earlier. Such timestamps are sufficient, because the checker needs

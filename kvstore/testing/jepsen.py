@@ -1,4 +1,4 @@
-r"""Reads register histories from the files of Jepsen, Maelstrom and Porcupine.
+r"""A reader for histories of register operations from Jepsen, Maelstrom and Porcupine.
 
 This module interprets a history; `kvstore.testing.edn` parses its syntax. Three formats are
 supported, and the format is detected from the start of the input:
@@ -23,11 +23,10 @@ supported, and the format is detected from the start of the input:
 the outcome is unknown. Such an operation is recorded as never having returned, so it may take
 effect at any time after its invocation, or never.
 
-Failed operations are omitted from the history, with one exception. The `:fail` step of a
-compare-and-set may repeat the operation's arguments, such as `[3 0]`, without reporting an error.
-That operation is recorded as a failed comparison, which shows that the register did not hold the
-expected value. A compare-and-set that fails with a reason, such as a trailing `:timed-out` or an
-`:error`, is omitted.
+Failed operations are omitted from the history, with one exception: a compare-and-set whose `:fail`
+step repeats the arguments, such as `[3 0]`, and reports no error. That operation is recorded as a
+failed comparison, which shows that the register did not hold the expected value. A compare-and-set
+that fails with a reason, such as a trailing `:timed-out` or an `:error`, is omitted.
 
 A test that uses Jepsen's `jepsen.independent` namespace has several keys. In its history, each
 value is written as `[key value]`, for example `[7 3]`, `[7 nil]` or `[7 [3 0]]`.
@@ -195,8 +194,8 @@ class _Step:
         process: The number of the process.
         type: "invoke", "ok", "fail" or "info".
         f: The operation, such as "read".
-        values: The step's value, followed by any further values on the line, such as `:timed-out`.
-            None if any of these values is malformed.
+        values: The step's value, followed by any further values on the line, such as `:timed-out`,
+            or by the map's `:error` field. None if any of these values is malformed.
         text: The source text of the value, for error messages.
         key: A 1-tuple with the key if the step has a `:key` field; otherwise None.
     """
@@ -236,7 +235,7 @@ def _steps_of_lines(text: str) -> Iterator[_Step]:
 
 
 def _steps_of_maps(text: str) -> Iterator[_Step]:
-    """Yield the invocations and completions of an EDN history, which has one map for each."""
+    """Yield the invocations and completions of an EDN history, which has one map per step."""
     line, seen = 1, 0
     for time, (place, fields) in enumerate(read_maps(text), 1):
         line, seen = line + len(_LINE_END.findall(text, seen, place)), place
@@ -355,7 +354,7 @@ def _request(step: _Step) -> tuple[_Request, Hashable]:
 
 
 def _parse(step: _Step) -> tuple[_Request, Hashable] | None:
-    """Parse a step like `_request`, but return None if the step's value is malformed."""
+    """Return the same result as `_request`, or None if the step's value is malformed."""
     kind = _KINDS[step.f]
     key, value = _key_and_value(step, kind)
     if not _is_plain(key):

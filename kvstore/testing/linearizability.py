@@ -71,8 +71,9 @@ def check(
     Args:
         model: The sequential specification of the system.
         history: The operations, in any order.
-        steps: The approximate maximum number of calls to `Model.step`, at least 1. Unless `expired`
-            stops the check, the same history with the same limit always produces the same report.
+        steps: The approximate maximum number of calls to `Model.step`, at least 1. Shortening the
+            report of a violation makes further calls, which do not count. Unless `expired` stops
+            the check, the same history with the same limit always produces the same report.
         expired: A callback that is called regularly and stops the check by returning True. To limit
             the time, pass `lambda: time.monotonic() > deadline`.
         find_all: Whether to continue after a violation, until every key has a verdict, the `steps`

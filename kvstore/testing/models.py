@@ -1,8 +1,8 @@
 """Sequential models, which specify how a system behaves when operations run one at a time.
 
-This module defines the base class `Model` and the common models with their inputs: registers (one
-key or many), locks, queues and sets. The module does not depend on the algorithm that searches for
-a linearization.
+This module defines the base class `Model` and models for registers (one key or many), locks, queues
+and sets. It also defines the request classes of those models. The module does not depend on the
+algorithm that searches for a linearization.
 
 Source: the models of Knossos (knossos/model.clj: register, cas-register, mutex, fifo-queue, set)
 and of Porcupine's tests (register, key-value with append).
@@ -143,7 +143,7 @@ class CompareAndSet:
 class Append:
     """An append of `suffix` to a string or bytes value. Its output is not checked.
 
-    If the register has no value, the value becomes `suffix`.
+    If the register holds None, the value becomes `suffix`.
     """
 
     suffix: Any
@@ -321,7 +321,7 @@ class Locks(Model[Hashable, LockInput, bool]):
         return f"{verb}({request.owner!r}){_said(output)}"
 
     def describe_state(self, state: Hashable) -> str:
-        """Return a description that names the lock's owner."""
+        """Return a description such as `held by 'alice'` or `free`."""
         return "free" if state is None else f"held by {state!r}"
 
 
