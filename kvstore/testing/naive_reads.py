@@ -280,7 +280,7 @@ def keys(run: Run, command: Keys) -> KeysOk:
 
 
 def _index_of(run: Run, bounds: Bounds) -> int:
-    """Return the revision of the last change within bounds, or 1 if none is in the history."""
+    """Return the revision of the last change to any key within `bounds`, or 1 if none is known."""
     low, high = bounds
     known = [entry.mod_revision for entry in select(run.state.entries, bounds)]
     known += [

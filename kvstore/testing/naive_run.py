@@ -141,7 +141,10 @@ class Run:
             raise Refused(TooLarge("value", len(value), limit))
 
     def check_room(self, before: State) -> None:
-        """Raise `Refused` if a session grew beyond its key limit or a prefix exceeds its quota."""
+        """Raise `Refused` if a session has too many keys or a prefix exceeds its quota.
+
+        A session is checked only if it has more keys than it had in the earlier state `before`.
+        """
         limit = self.state.config.session_keys_max
         for session in sorted(self.state.sessions):
             had, has = len(before.keys_of(session)), len(self.state.keys_of(session))

@@ -89,13 +89,13 @@ class State:
 
 @attrs.define
 class Past:
-    """The change history of a `NaiveStore`, which serves reads at past revisions.
+    """The change history that a `NaiveStore` uses to serve reads at past revisions.
 
     Attributes:
         floor: The oldest revision that can be read.
         revision: The revision of the last change to any key.
-        states: One pair (revision, copy of all entries) for each revision that changed a key,
-            oldest first, after the initial empty state at revision 0.
+        states: Pairs of (revision, copy of all entries), oldest first. The first pair is the empty
+            state at revision 0. Each revision that changes a key adds a pair.
         changes: The revision of every recorded change, with one item for each changed key.
         deletions: The key and the revision of each deletion that has not been compacted.
     """
@@ -131,7 +131,7 @@ def size_of(entry: Entry) -> int:
 
 
 def select(entries: Entries, bounds: Bounds) -> list[Entry]:
-    """Return the entries within bounds, in key order."""
+    """Return the entries whose keys are in the range `bounds`, in key order."""
     start, end = bounds
     return [
         entry
@@ -163,7 +163,7 @@ def record_of(entry: Entry) -> Record:
 
 
 def is_same(old: Entry | None, new: Entry | None) -> bool:
-    """Return whether a key is unchanged, ignoring `mod_revision`, `version` and `expires`."""
+    """Return whether two entries are equal, ignoring `mod_revision`, `version` and `expires`."""
     if old is None or new is None:
         return old is new
     stamps: dict[str, Any] = {"mod_revision": 0, "version": 0, "expires": None}

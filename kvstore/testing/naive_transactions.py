@@ -57,10 +57,11 @@ def txn(run: Run, command: Txn) -> TxnOk:
 def _plan(
     run: Run, command: Txn, path: tuple[str | int, ...], errors: list[TxnError]
 ) -> dict[tuple[str | int, ...], bool]:
-    """Evaluate the `when` checks of a transaction, and of each transaction in its chosen branch.
+    """Decide which branch a transaction will take, by evaluating its `when` checks.
 
-    The result maps each transaction's `path` (its position in the outermost transaction) to whether
-    its checks pass.
+    Transactions that are nested in the chosen branch are evaluated too. The result maps each
+    transaction's `path` to True if the transaction's checks pass. A path, such as `("then", 0)`,
+    gives the position of a nested transaction within the outermost transaction.
     """
     passes = True
     for place, check in enumerate(command.when):

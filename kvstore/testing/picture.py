@@ -3,10 +3,10 @@
 The page is self-contained (no scripts, fonts or external resources), and the same report always
 produces the same page. The page is ASCII, so it can be saved in any ASCII-compatible encoding.
 
-A part consists of the operations on one key. The page has a timeline for each part that is not
-linearizable (illegal) or whose check did not finish (undecided), up to `PARTS_MAX` parts. A
-timeline has a row for each client and a column for each call or return, so order is preserved and
-idle time takes no space. A timeline shows:
+A report is divided into parts, each of which covers the operations on one key. The page has a
+timeline for each part that is not linearizable (illegal) or whose check did not finish (undecided),
+up to `PARTS_MAX` parts. A timeline has a row for each client and a column for each call or return,
+so order is preserved and idle time takes no space. A timeline shows:
 
 - the operations up to the point at which the search could not continue. The operation that the
   search could not linearize is red. In an illegal part, a time interval that shows the violation
@@ -15,8 +15,8 @@ idle time takes no space. A timeline shows:
   which they may have taken effect, and a list shows the state after each of the last
   `STEPS_LISTED_MAX` operations.
 
-Linearizable parts are only counted, except that the first part is drawn if all parts are
-linearizable.
+The page states how many parts are linearizable, but normally draws no timeline for these parts. If
+all parts are linearizable, the page draws the first part.
 
 Source: Porcupine visualization.go, which draws a similar chart with scripts.
 """
@@ -174,7 +174,11 @@ class _Chart:
         return self._model.describe_operation(operation.input, operation.output)
 
     def _explanation(self) -> str:
-        """Return a paragraph that explains the violation."""
+        """Return the HTML paragraph above the chart.
+
+        Where applicable, the paragraph states how many operations are drawn, names the operation
+        that the search could not linearize, and describes the time interval of the violation.
+        """
         part = self.part
         lines = []
         if len(self._shown) < len(part.operations):
@@ -297,7 +301,7 @@ class _Chart:
         )
 
     def _bar(self, number: int) -> str:
-        """Return the bar of one operation, with a tooltip."""
+        """Return the SVG rectangle that represents one operation, with a tooltip."""
         each, left = self._shown[number], self._left[number]
         right = self._right.get(number, self._width)
         middle = _middle(self._rows[number])
@@ -310,13 +314,17 @@ class _Chart:
         )
 
     def _text(self, number: int) -> str:
-        """Return the label of one operation."""
+        """Return the SVG text element that labels one operation."""
         kind, x = self._kind(self._shown[number]), self._left[number] + _GAP
         y = _middle(self._rows[number]) + 4
         return f'<text class="label{kind}" x="{x}" y="{y}">{_escape(self._labels[number])}</text>'
 
     def _kind(self, operation: Operation) -> str:
-        """Return the additional CSS class of an operation, or ""."""
+        """Return a suffix for the `class` attribute of an operation's bar and label.
+
+        The suffix is " stuck" for the operation that the search could not linearize, " open" for an
+        operation that never returned, and empty otherwise.
+        """
         if operation is self.part.stuck:
             return " stuck"
         return " open" if operation.returned is None else ""

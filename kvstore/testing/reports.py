@@ -1,7 +1,7 @@
 """The result of a linearizability check, as data classes and as readable text.
 
-`str(report)` names the operation that cannot be linearized and the other operations that are needed
-to show the violation. `kvstore.testing.picture` shows the same information as HTML.
+If a history is not linearizable, `str(report)` names the operation that cannot be linearized and
+lists the operations around it. `kvstore.testing.picture` shows a report as HTML.
 """
 
 from __future__ import annotations
@@ -53,9 +53,9 @@ class Part:
             undecided part, up to five of the longest incomplete linearizations that the search
             found. An incomplete linearization may be empty. Each order is a sequence of indexes
             into `operations`.
-        stuck: For an illegal or undecided part, the operation that the search could not linearize.
-            Of the operations that are in none of the `linearizations`, this operation returned
-            first.
+        stuck: For an illegal or undecided part, the operation that the search did not get past;
+            otherwise None. This is the earliest operation, by return time, that is missing from
+            the `linearizations`.
         window: For an illegal part, a time interval of the history that shows the violation;
             otherwise None. The interval is the shortest one if `Window.is_shortest` is true.
     """

@@ -20,11 +20,11 @@ The search skips the following choices, because they cannot lead to a new result
   changes the model state;
 - an operation that never returned, if an earlier operation with an equal input also never returned
   and is not yet linearized;
-- all other operations, if a pure operation (`Model.is_pure`) is legal in the current state. A pure
+- every alternative to a pure operation (`Model.is_pure`) that is legal in the current state. A pure
   operation changes no state, so linearizing it first cannot make other operations illegal.
 
 Source: Wing and Gong, "Testing and verifying concurrent objects" (1993); Lowe, "Testing for
-linearizability" (2017), section 4; Porcupine checker.go (the same loop over a linked list).
+linearizability" (2017); Porcupine checker.go (the same loop over a linked list).
 """
 
 from __future__ import annotations
@@ -146,8 +146,8 @@ class Search:
             the linearizations that reach `furthest`, the longest are kept. For a linearizable
             history, the list holds the complete linearization, which may omit operations that never
             returned.
-        furthest: The highest `base` that the search has reached. This is the index in
-            `timeline.operations` of the first operation that the search could not linearize.
+        furthest: The index in `timeline.operations` of the first operation that the search has not
+            got past. This is the highest `base` (see the module docstring) reached so far.
         seen: The visited search states. In each dict key (base, mask, state), `base` and `mask`
             identify the returned operations that are linearized, and `state` is the model's state.
             Each dict value lists the `pending` masks that were visited with that key.
@@ -200,7 +200,7 @@ class Search:
         return self._next_returned() or self._next_pending()
 
     def _legal_pure(self) -> int | None:
-        """Return the number of a pure operation that can be linearized next, or None."""
+        """Return the index of a pure operation that can be linearized next, or None."""
         base, mask, _, state = self._now
         for number in self.timeline.eager[base]:
             if mask >> (number - base) & 1:
@@ -248,10 +248,10 @@ class Search:
         reverse call order.
 
         All choices are added to `seen` before the search continues from any of them, so that more
-        search states can be skipped. Each search state has a set of linearized operations that
-        never returned. Once a set is in `seen`, the search skips its supersets that produce the
-        same model state. If the search tried {1}, {1, 2} and {1, 2, 3} before recording {2} and
-        {3}, the search would skip nothing and visit every subset.
+        search states can be skipped. For example, suppose that writes A and B never returned, and
+        that B overwrites A. The state after B alone is then already in `seen` when the search
+        continues from A, so the search skips "A, then B". If the choices were added one at a time,
+        the search could visit every subset of such writes.
         """
         timeline = self.timeline
         base, mask, pending, state = self._now
@@ -297,8 +297,9 @@ class Search:
     def _note_longest(self) -> None:
         """Add the current partial linearization to `longest`, unless a better one is known.
 
-        A linearization is better if it has a higher `base`, or has the same `base` and is longer.
-        `longest` holds at most `LONGEST_KEPT` linearizations.
+        Linearizations are compared first by `base`, the index of the first operation that they
+        omit, and then by length. Higher values are better. `longest` holds at most `LONGEST_KEPT`
+        linearizations.
         """
         here = (self._now[0], len(self._path))
         if here < (self.furthest, len(self.longest[0])):
