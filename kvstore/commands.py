@@ -603,10 +603,7 @@ class DropRole(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class SetToken(Plain):
-    """Create or replace a token.
-
-    To run a command with the token's permissions, pass the token's accessor ID as the `actor`
-    argument of `Store.apply` or `Store.query`.
+    """Create or replace a token. To act as the token, call `Store.apply(..., actor=accessor_id)`.
 
     Result: `Ok`. Refusals: `Denied`, `Malformed`.
     """

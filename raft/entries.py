@@ -48,8 +48,8 @@ class EntryKind(Enum):
     EMPTY = "empty"
     """The no-op entry that begins a leader's term.
 
-    Committing the no-op entry also commits the entries of earlier terms (Raft paper, section 8). In
-    a witness's log, an empty entry also replaces each command.
+    Committing the no-op entry also commits the entries of earlier terms (Raft paper, section 8).
+    This entry type has a second use: a witness stores an empty entry instead of each command.
     """
     CONFIGURATION = "configuration"
     """A cluster configuration, which takes effect when applied. The payload is `Change.context`."""
@@ -287,7 +287,7 @@ def slice_runs(runs: Sequence[TermRun], first: int, last: int) -> tuple[TermRun,
 
 
 def slice_marks(marks: Sequence[Mark], first: int, last: int) -> tuple[Mark, ...]:
-    """Return the `marks` (empty and configuration entries) at `first` to `last` inclusive."""
+    """Return the `marks` (non-command entries) at log indexes `first` to `last` inclusive."""
     if not marks or marks[-1][0] < first:
         return ()
     begin = bisect_left(marks, first, key=index_of)

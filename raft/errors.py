@@ -15,8 +15,8 @@ class RaftError(Exception):
 class Drop(Enum):
     """Why a proposal or membership change was dropped.
 
-    The message of a `ProposalDropped` starts with the value of its reason. Add new reasons at the
-    end, because `raft.codec` encodes a reason as its position in this enum.
+    Each enum value is the start of the `ProposalDropped` error message. Add new reasons at the end,
+    because `raft.codec` encodes a reason as its position in this enum.
     """
 
     NOT_LEADER = "this server does not lead"
@@ -99,8 +99,8 @@ class ReadRefused(RaftError):
     """A read was rejected before it started.
 
     Attributes:
-        leader: The leader's ID. None if the leader is unknown, or if the read exceeded
-            `Settings.requests_max` of `raft.statemachine`.
+        leader: The leader's ID. None if the leader is unknown, or if `raft.statemachine` rejected
+            the read because too many queries were pending.
     """
 
     def __init__(self, why: str, leader: str | None = None) -> None:

@@ -5,7 +5,7 @@ Idle groups can stop their heartbeats (quiesce), and then cause no network traff
 `Groups` is a sans-I/O state machine, like `Raft`. `Groups` runs the timers of all groups. The
 groups' messages are combined into batches (frames), normally one per peer. The groups' disk writes
 are combined into one write, which `raft.wal.GroupStorage` stores. The groups are independent of
-each other. The cost of an input does not depend on the number of idle groups, unless the input
+each other. The cost of a method call does not depend on the number of idle groups, unless the call
 marks a peer as unreachable or as reachable again.
 
 Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats.
@@ -202,7 +202,9 @@ class Groups(Generic[_M]):
         return self._touch(self._groups[group])
 
     def add(self, group: str, machine: _M, now: float) -> None:
-        """Add a group. The caller must create `machine` from `GroupStorage.stored(group)`.
+        """Add a group.
+
+        Create `machine` from the group's stored state, such as `GroupStorage.stored(group)`.
 
         Raises:
             ValueError: The name is invalid or in use, the deletion of a group with that name is not

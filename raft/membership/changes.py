@@ -136,7 +136,7 @@ class Transition(Enum):
     """Whether a change goes through a joint configuration, and how that configuration ends."""
 
     AUTO = "auto"
-    """Use a joint configuration, as with `IMPLICIT`, only if `Change.changes` has several items."""
+    """Like `IMPLICIT` if `Change.changes` has several items; otherwise no joint configuration."""
     IMPLICIT = "implicit"
     """Use a joint configuration, which the leader ends automatically as soon as possible."""
     EXPLICIT = "explicit"

@@ -227,7 +227,7 @@ class Configuration:
         return is_voter and server not in self.witnesses
 
     def __str__(self) -> str:
-        """Return a one-line description in the format that etcd-io/raft prints."""
+        """Return a one-line description in etcd-io/raft's format, extended with witnesses."""
 
         def listed(ids: Iterable[str]) -> str:
             return f"({' '.join(ids)})"
@@ -274,8 +274,8 @@ class Configuration:
     def retiring(self, previous: Configuration) -> Configuration:
         """Return a copy in which `removed` includes the servers removed since `previous`.
 
-        The new `removed` consists of `previous.removed` followed by `previous.members`, without the
-        members of this configuration. Only the last `MEMBERS_MAX` IDs are kept.
+        The new `removed` lists the IDs in `previous.removed`, followed by the newly removed
+        servers. Current members are left out. Only the last `MEMBERS_MAX` IDs are kept.
         """
         members = set(self.members)
         gone = [id_ for id_ in (*previous.removed, *previous.members) if id_ not in members]
