@@ -102,7 +102,11 @@ def unpack_strings(lengths: bytes, blob: bytes) -> tuple[bytes, ...]:
 
 
 def pack_entries(entries: Entries, *, portable: bool = False) -> Columns:
-    """Encode entries as columns of bytes; `portable` is passed to `Configuration.encode`."""
+    """Encode entries in the layout that `Columns` describes.
+
+    If `portable` is true, each configuration is encoded without its cluster ID and its removed
+    server IDs.
+    """
     runs = entries.runs
     if len(runs) == 1:
         index, term = runs[0]
@@ -115,9 +119,9 @@ def pack_entries(entries: Entries, *, portable: bool = False) -> Columns:
 
 
 def _pack_marks(marks: Sequence[Mark], *, portable: bool) -> tuple[bytes, bytes, bytes, bytes]:
-    """Encode `marks`, the list of empty entries and configuration entries, as four byte strings.
+    """Encode `marks`, the list of no-op entries and configuration entries, as four byte strings.
 
-    The first byte string holds the indexes of the empty entries. The other three hold the indexes
+    The first byte string holds the indexes of the no-op entries. The other three hold the indexes
     of the configuration entries, the lengths of the encoded configurations, and the concatenated
     configurations.
     """
@@ -133,12 +137,12 @@ def _pack_marks(marks: Sequence[Mark], *, portable: bool) -> tuple[bytes, bytes,
 
 
 def pack_supplement(entries: Entries, snapshot: Configuration | None) -> tuple[bytes, ...]:
-    """Return extra array elements (the supplement) with cluster IDs and removed server IDs.
+    """Encode the configurations in full, as extra msgpack array elements called the supplement.
 
     `Configuration.encode(portable=True)` omits the cluster ID and the removed server IDs, so the
     supplement carries those IDs. The result is empty if no configuration has a cluster ID or
-    removed server IDs. Otherwise the supplement contains the full encoding of each configuration in
-    `entries`, followed by the full encoding of `snapshot`, which is the snapshot's configuration.
+    removed server IDs. Otherwise the supplement contains each configuration in `entries`, followed
+    by `snapshot`. The argument `snapshot` is the configuration of a snapshot, or None.
 
     The supplement comes last in a message or a write-ahead log record, so a reader that does not
     support the supplement ignores it.
@@ -234,7 +238,10 @@ def _check_runs(runs: Sequence[TermRun], first: int, count: int) -> None:
 
 
 def _unpack_marks(empty: bytes, configured: bytes, lengths: bytes, blob: bytes) -> tuple[Mark, ...]:
-    """Decode the empty and configuration entries as sorted (index, configuration or None) pairs."""
+    """Decode the result of `_pack_marks` into (index, configuration) pairs, sorted by index.
+
+    The configuration is None for a no-op entry.
+    """
     indexes = unpack_numbers(configured)
     encoded = unpack_strings(lengths, blob)
     if len(indexes) != len(encoded):
@@ -247,10 +254,10 @@ def _unpack_marks(empty: bytes, configured: bytes, lengths: bytes, blob: bytes) 
 
 
 def _check_marks(marks: Sequence[Mark], first: int, payloads: Sequence[bytes]) -> None:
-    """Raise `ValueError` if `marks`, the list of empty and configuration entries, is invalid.
+    """Raise `ValueError` if `marks`, which lists no-op and configuration entries, is invalid.
 
-    Every index in `marks` must be unique and within the entries, and an entry that is marked as
-    empty must have no payload.
+    Every index in `marks` must be unique and within the entries. A no-op entry must have an empty
+    payload.
     """
     if not marks or marks[0][0] < first or marks[-1][0] >= first + len(payloads):
         raise ValueError(

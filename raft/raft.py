@@ -48,8 +48,8 @@ class Raft:
     The driver handles each output at its own pace:
     - `SendMessage`: send the message at any time, or drop it. Any write that the message depends on
       is already durable.
-    - `Persist`: write the state, in order, then call `persisted(seq, now)`. Outputs that depend on
-      the write are withheld until that call. Several writes may share one sync (group commit).
+    - `Persist`: write each one to disk in order, then call `persisted(seq, now)`. Outputs that
+      depend on the write are withheld until that call. Several writes may share one fsync.
     - events: apply `EntriesCommitted` and `SnapshotInstalled` in order, and respond to
       `SnapshotChunkRequested` by calling `snapshot_chunk_read`. The other events report outcomes
       and state changes.
@@ -138,7 +138,7 @@ class Raft:
         """The time of this server's last contact from a leader, on the caller's clock.
 
         The value is also set to the current time when the server starts, and when a follower wakes
-        from quiescence. The value is not updated while this server is the leader.
+        after `quiesce`. The value is not updated while this server is the leader.
         """
         return self._core.leader_heard_at
 
@@ -146,8 +146,8 @@ class Raft:
     def lease_end(self) -> float | None:
         """The time at which this leader's lease expires; None if this server has no lease.
 
-        Before that time, a read of the state at `commit_index` is linearizable without a call of
-        `read`. Leases need `Config.lease_reads`.
+        While the lease is valid, an application that has applied the log up to `commit_index` can
+        serve linearizable reads without calling `read`. Leases need `Config.lease_reads`.
         """
         leader = self._server.leader
         if leader is None or not self._core.config.lease_reads:
@@ -176,7 +176,7 @@ class Raft:
 
     @property
     def last_index(self) -> int:
-        """Index of the last log entry, which may not be committed or durable yet."""
+        """Index of the last log entry, which might not be committed or durable yet."""
         return self._core.log.last_index
 
     @property
@@ -200,7 +200,7 @@ class Raft:
         return self._core.stats
 
     def term_at(self, index: int) -> int | None:
-        """Return the term at `index`, or None unless `first_index - 1 <= index <= last_index`."""
+        """Return the term at `index` if `first_index - 1 <= index <= last_index`, else None."""
         return self._core.log.term_at(index)
 
     def entries(self, first: int, last: int) -> Entries:
@@ -427,8 +427,8 @@ class Raft:
     def compact(self, index: int, data: SnapshotData | SnapshotFile, now: float) -> None:
         """Replace the log up to `index` with a snapshot of the application's state at `index`.
 
-        Some compacted entries stay in memory (`Config.trailing_entries`). A leader also keeps the
-        entries that a follower needs to catch up after a snapshot (`Config.trailing_size_max`).
+        Up to `Config.trailing_entries` compacted entries stay in memory. A leader also keeps up to
+        `Config.trailing_size_max` bytes of entries for followers that catch up from a snapshot.
 
         Args:
             index: The last index that the state includes; at most `applied_index`.
@@ -468,7 +468,7 @@ class Raft:
         self.snapshot_restored(index, now)
 
     def discard_snapshot(self, file: SnapshotFile, now: float) -> None:
-        """Request deletion of a snapshot file that `compact` rejected or was never called with.
+        """Request deletion of an unused snapshot file, such as a new one that `compact` rejected.
 
         Raises:
             ValueError: The server does not stream snapshots, or `file` is still in use.
@@ -567,8 +567,8 @@ class Raft:
         leader accepts no proposals during the transfer.
 
         Raises:
-            TransferRefused: This server is the leader, and `to` is itself, a witness or a
-                non-voter.
+            TransferRefused: `to` is the leader, a witness or a non-voter. Only the leader raises
+                this error.
             NotLeader: This server is not the leader and does not know the leader.
         """
         core = self._core
@@ -658,7 +658,7 @@ class Raft:
         return LogId(core.term, core.log.last_index)
 
     def reload(self, config: Config, now: float) -> None:
-        """Replace the `Config` without a restart, in any role.
+        """Replace the `Config` without a restart. The server may be in any role.
 
         Pending reads, leadership transfers and forwarded proposals keep their deadlines, and a
         snapshot transfer in progress keeps its chunk size.
