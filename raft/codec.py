@@ -5,10 +5,14 @@ does no framing, so the transport must preserve the boundaries of each encoded m
 
 A message is `[version, kind, to, source, term, fields...]`, with the fields in the order of the
 message's constructor. Log entries are encoded column by column, with one byte string for all terms,
-one for all payloads, and so on (see `raft.packing`). The array ends with the message's cluster ID
-and a supplement. If the message carries cluster configurations, the supplement holds each
-configuration's cluster ID and removed server IDs. The message's cluster ID and the supplement are
-omitted if both are empty. A receiver handles unknown data in a message as follows:
+one for all payloads, and so on (see `raft.packing`).
+
+The fields are followed by the message's cluster ID, and then by optional elements that are called
+the supplement. The supplement is present only if the message carries a cluster configuration that
+has a cluster ID or removed server IDs, and the supplement preserves those IDs. An empty cluster ID
+is omitted unless a supplement follows.
+
+A receiver handles unknown data in a message as follows:
 - unknown version or kind: the message is rejected. A format change that receivers must not ignore
   needs a new version or kind;
 - extra elements: the elements are ignored. A new release may therefore append an optional element,
@@ -277,7 +281,7 @@ def decode(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Message:
 
     Args:
         data: Untrusted bytes from a peer.
-        size_max: Longer data is rejected without being parsed.
+        size_max: Maximum size of `data` in bytes. Longer data is rejected without being parsed.
 
     Raises:
         DecodeError: `data` is too long, or is not a valid message in the supported version of the
@@ -407,7 +411,7 @@ def decode_batch(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> list[tupl
 
     Args:
         data: Untrusted bytes from a peer.
-        size_max: Longer data is rejected without being parsed.
+        size_max: Maximum size of `data` in bytes. Longer data is rejected without being parsed.
 
     Raises:
         DecodeError: `data` is too long, is not a batch in the supported version of the encoding, or

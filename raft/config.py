@@ -50,8 +50,8 @@ class Config:
     """The settings of one server. Durations are in seconds, and sizes are in bytes.
 
     All servers of a cluster should agree on `election_timeout`, `check_quorum` and `lease_reads`.
-    These settings determine how long a voter denies votes to other candidates. A leader lease is
-    safe only if every voter denies such votes until the lease has expired.
+    These settings determine how long a voter denies vote requests after it has heard from the
+    leader. A leader lease is safe only if every voter denies them until the lease has expired.
 
     Attributes:
         election_timeout: Minimum time without contact from a leader before a server starts an
@@ -65,11 +65,12 @@ class Config:
             term (dissertation 9.6). With `check_quorum`, a voter denies pre-votes while it is in
             contact with a leader. Without `check_quorum`, a partitioned server whose log is up to
             date may depose the leader when the partition heals.
-        check_quorum: Whether a leader steps down when it loses contact with a quorum, and whether
-            servers in contact with a leader deny votes (leader stickiness, dissertation 6.2 and
-            4.2.3).
-        lease_reads: Whether `read(lease=True)` is allowed. If so, a restarted server denies votes
-            for one `election_timeout`, because a leader's lease may depend on that server.
+        check_quorum: Whether a leader steps down when it loses contact with a quorum (dissertation
+            6.2). The setting also enables leader stickiness (dissertation 4.2.3): a server that is
+            in contact with a leader denies vote requests, except for a leadership transfer.
+        lease_reads: Whether `read(lease=True)` is allowed. With lease reads, a restarted server
+            denies votes for one `election_timeout`, because the leader may still hold a lease that
+            this server acknowledged before the restart.
         clock_drift_bound: Maximum rate difference between the fastest and the slowest clock in the
             cluster, as a fraction (0.01 is 1%). A larger value shortens leases (see
             `lease_duration`).
@@ -81,14 +82,14 @@ class Config:
             priority, if that priority is above the leader's. The transfer starts only after that
             voter has kept up with the leader's log for three election timeouts. That wait doubles
             after each attempt, up to 96 election timeouts.
-        reuse_ids: Whether the ID of a removed server may be added again. Reusing an ID is safe only
-            if the server rejoins with all of its persisted state. A witness is a voter that stores
-            log entries without their commands, so a removed witness must rejoin only as a witness.
-            This rule is not enforced. Use the same value on all servers.
-        disk_timeout: A leader steps down if its disk finishes no write for this long, provided that
-            some committed entries are not yet durable on the leader. A value of 0 means four times
-            `election_timeout`. While the leader writes a snapshot, the timeout is one second longer
-            for each 10 MB of the snapshot.
+        reuse_ids: Whether the ID of a removed server may be added again. Use the same value on all
+            servers. Reusing an ID is safe only if the server rejoins with all of its persisted
+            state. A removed witness must also rejoin as a witness, because a witness stores log
+            entries without their commands. You must ensure both conditions yourself.
+        disk_timeout: Time after which a leader with a stalled disk steps down. The disk is stalled
+            if it completes no write while committed entries are waiting to be written. A value of 0
+            means four times `election_timeout`. While the leader writes a snapshot, the timeout is
+            one second longer for each 10 MB of the snapshot.
         append_size_max: Maximum encoded size (see `raft.codec.encode`) of a message that carries
             entries or a snapshot chunk (MaxSizePerMsg). An entry that exceeds the limit is sent
             alone in one oversized message. If the limit is below 512 bytes, only the entries'

@@ -76,8 +76,8 @@ class World:
         revisions: The highest revision that commands refer to.
         ttl_max: The maximum TTL of a key, in milliseconds.
         time_step_max: The maximum time between two log entries, in milliseconds.
-        actors: The values for the `actor` argument of `apply`: accessor IDs, or None for the
-            anonymous token.
+        actors: The ACL tokens on whose behalf commands run (the `actor` argument of `Store.apply`).
+            Each item is a token's accessor ID, or None for the anonymous token.
         depth: The maximum nesting depth of transactions.
     """
 
@@ -452,7 +452,10 @@ def commands(world: World = SMALL, *, access: bool = False) -> SearchStrategy[Co
 def logs(
     world: World = SMALL, *, access: bool = False, min_size: int = 0, max_size: int = 40
 ) -> SearchStrategy[list[LogEntry]]:
-    """Return a strategy for lists of (command, now, actor) entries; `now` usually increases.
+    """Return a strategy for logs, which are lists of `LogEntry` tuples.
+
+    Each tuple holds the `command`, `now` and `actor` arguments for `Store.apply`. The time `now`
+    usually increases from one entry to the next, but it can also decrease or be None.
 
     Most logs start by opening the sessions in `world.sessions`, so that locks can be acquired.
 
@@ -486,7 +489,7 @@ def _beginning(world: World) -> list[LogEntry]:
 
 
 def _timed(entries: list[LogEntry]) -> list[LogEntry]:
-    """Convert each log entry's delay since the previous entry to an absolute time."""
+    """Return `entries` with absolute times instead of delays since the previous entry."""
     now = 1_000
     timed: list[LogEntry] = []
     for command, step, actor in entries:

@@ -55,8 +55,8 @@ class Window:
 def shortest_window(model: Model[Any, Any, Any], search: Search) -> Window:
     """Return the shortest `Window` that shows the linearizability violation that `search` found.
 
-    Complexity: usually O(c) small searches, where c is the number of concurrent operations; the
-    searches share `WINDOW_STEPS_MAX` steps.
+    Complexity: usually O(c) small searches, where c is the number of concurrent operations. The
+    searches together are limited to `WINDOW_STEPS_MAX` steps.
     """
     timeline = search.timeline
     stuck = search.furthest
@@ -107,7 +107,7 @@ def _bits(mask: int, offset: int) -> list[int]:
 
 
 def _overlapping(timeline: Timeline, start: int, stuck: int) -> list[int]:
-    """Return the numbers of the operations that overlap a window, in call order.
+    """Return the indexes in `timeline.operations` of a window's operations, in call order.
 
     The window extends from the timeline position `start` to the return of operation `stuck`.
     """
@@ -188,7 +188,10 @@ class _Possible(Model[frozenset[Any], _Request, Any]):
         request: _Request,
         output: Any,  # noqa: ARG002 - in `request`
     ) -> tuple[bool, frozenset[Any]]:
-        """Return whether `request` is legal in at least one of the states, and the next states."""
+        """Apply `request` to each possible state, and return (is legal, next possible states).
+
+        The request is legal if it is optional, or if the wrapped model accepts it in some state.
+        """
         steps = (self._model.step(each, request.input, request.output) for each in state)
         after = frozenset(following for legal, following in steps if legal)
         if request.is_optional:
