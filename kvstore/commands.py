@@ -3,7 +3,8 @@
 A command describes only the operation; its log index, timestamp and actor (the caller's token) are
 separate arguments of `Store.apply`. The constructors validate nothing, because they must also be
 able to represent invalid commands that are decoded from a log. The store refuses a field that has
-the wrong type, is out of range or is too large, with the same result on every replica.
+the wrong type, is out of range or is too large, with the same result on every replica. If you call
+`Store.apply` without `index`, a wrong type raises `TypeError` instead.
 
 Treat commands as immutable, and never assign to their fields. The most frequently used command
 classes are not frozen, because a frozen class takes three times as long to construct.
@@ -19,10 +20,9 @@ A new command needs the following parts (tests over all commands fail if a part 
 4. its required permission in `_RIGHTS` of `kvstore.acl.access`;
 5. a simple reference implementation in `kvstore.testing.naive_store`.
 
-A selection is the set of keys that a command operates on. Specify it either with `prefix` (a plain
-string), or with the range from `start` (inclusive) to `end` (exclusive; None for no upper bound).
-The prefix "" selects all keys except hidden keys, which hold a server's internal state (see
-`kvstore.keys`).
+Commands such as `Range` take a selection of keys: either a `prefix` (a plain string), or the range
+from `start` (inclusive) to `end` (exclusive; None for no upper bound). The prefix "" selects all
+keys except hidden keys, which hold a server's internal state (see `kvstore.keys`).
 
 Each command's docstring lists its refusals (error results). Even where `TooLarge` is not listed, a
 command can be refused with `TooLarge` if one of its keys, names or lists exceeds a size limit.
@@ -47,7 +47,7 @@ class Keep(Enum):
 
 
 KEEP: Final = Keep.KEEP
-"""A sentinel for a command field that leaves the key's value, flags, owner or TTL unchanged.
+"""Pass `KEEP` in a command's field to leave the key's value, flags, owner or TTL unchanged.
 
 If the command creates the key, `KEEP` means an empty value, flags of 0, no owner or no TTL.
 """
@@ -75,8 +75,8 @@ class Put(Plain):
         if_version: Write only if the key has this `version`; 0 requires the key to be absent.
         owner: The session that owns the key; the key is deleted when that session ends. None means
             no owner, and `KEEP` leaves the owner unchanged.
-        ttl: Milliseconds after which the key is deleted unless it is written or touched again. None
-            means no TTL; `KEEP` keeps the key's current TTL, if any, and restarts its countdown.
+        ttl: Milliseconds after which the key is deleted unless a write or `Touch` restarts the TTL.
+            None means no TTL; `KEEP` restarts the key's current TTL, if the key has one.
         keep_value: Whether to update only the metadata and leave the value unchanged. If true, the
             command is refused when the key is absent.
         force: Whether to create a new revision even if the write changes nothing.
@@ -107,8 +107,8 @@ class Create(Plain):
         value: The value.
         flags: Opaque number, 0 to 2**64 - 1.
         owner: The session that owns the key, or None. The key is deleted when that session ends.
-        ttl: Milliseconds after which the key is deleted unless it is written or touched again. None
-            means no TTL.
+        ttl: Milliseconds after which the key is deleted unless a write or `Touch` restarts the TTL.
+            None means no TTL.
         sequence: The kind of number to append to `key`, or None to append no number. "counter"
             appends the next value of a counter that belongs to the key's directory (the part of
             the key up to its last `Config.separator`). A `DeleteRange` that covers a whole
@@ -282,7 +282,7 @@ class Get(Plain):
 
 @attrs.define(eq=False, repr=False)
 class Range(Plain):
-    """Read the entries whose keys have a prefix or lie in a range.
+    """Read the entries whose keys begin with a given prefix or lie in a given range.
 
     The store selects the keys as of `revision`, then applies the filters, the sort order and the
     limits, in that order. A read of the current revision stops scanning at `limit` if the read has
@@ -341,7 +341,7 @@ class Range(Plain):
 
 @attrs.define(eq=False, repr=False)
 class Count(Plain):
-    """Count the keys that have a prefix or lie in a range, normally without iterating over them.
+    """Count the keys with a given prefix or in a given range, normally without iterating over them.
 
     Attributes:
         prefix: Select the keys that begin with this string; or use `start` and `end`.
@@ -531,7 +531,7 @@ class Compact(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class SetQuota(Plain):
-    """Limit the number or the total size of the keys that have a prefix.
+    """Limit the number or the total size of the keys that begin with a given prefix.
 
     Set `max_keys`, `max_bytes` or both. A key is subject to every quota whose prefix it matches.
 
@@ -575,7 +575,8 @@ class SetPolicy(Plain):
 class DropPolicy(Plain):
     """Remove a policy by name. Tokens and roles that refer to the policy lose its rules.
 
-    The built-in `global-management` policy is kept. Result: `Ok`. Refusals: `Denied`, `Malformed`.
+    The built-in `global-management` policy is never removed. Result: `Ok`. Refusals: `Denied`,
+    `Malformed`.
     """
 
     name: str
@@ -649,7 +650,7 @@ class Unknown(Plain):
 
     Attributes:
         kind: "command N" if the decoder could read the command's kind number N; otherwise "bytes".
-        reason: The reason why the entry cannot be decoded.
+        reason: A message for the refusal. `read_command` always sets the same generic message.
 
     The store always refuses this command with `Unsupported`.
     """
