@@ -28,7 +28,7 @@ INTEGER_MAX: Final = 2**63 - 1
 UNSIGNED_MAX: Final = 2**64 - 1
 
 TIME_MAX: Final = 2**62
-"""The maximum accepted `now`, in milliseconds.
+"""The maximum value of the `now` argument of `Store.apply`, in milliseconds.
 
 This limit exceeds any real clock value, and leaves room to add a TTL within 64 bits.
 """
@@ -41,7 +41,7 @@ class Config:
     The configuration does not limit the following, so restrict them with permissions or in your
     program:
 
-    - the number of keys, sessions, policies and tokens (`SetQuota` limits keys and bytes);
+    - the number of keys, sessions, policies and tokens (to limit keys, use the `SetQuota` command);
     - the number of directories that have a counter for sequential keys (see `Create`);
     - the size of the history in bytes (only the number of changes is limited);
     - the number of keys that one command may select.
@@ -49,13 +49,13 @@ class Config:
     Attributes:
         key_size_max: Maximum size of a new key in UTF-8 bytes. The range is 1 to 65,536, or 1 to
             2**22 at feature level 2. If the limit is lowered, existing keys that exceed it can
-            still be read, changed and deleted. ZooKeeper and Consul do not document a key size
-            limit, and etcd limits only the request size.
+            still be read, changed and deleted. etcd has no such limit; it limits the size of a
+            whole request.
         value_size_max: Maximum size of a value in bytes; 0 to 2**30. By default, Consul limits a
             value to 512 KiB, and etcd limits a whole request to 1.5 MiB.
         operations_max: Maximum number of operations and checks in a transaction, including the
-            contents of nested transactions; 1 to 1,000,000. etcd's default limit is also 128, but
-            applies separately to the checks and to each branch.
+            contents of nested transactions; 1 to 1,000,000. The default is 128, as in etcd, but
+            etcd applies its limit separately to the checks and to each branch.
         depth_max: Maximum nesting depth of transactions. The range is 1 to 32, or 1 to 128 at
             feature level 2. etcd's limit is 128.
         session_ttl_min: Minimum session TTL in milliseconds; 1 or more. Consul's minimum is 10 s,
@@ -73,8 +73,9 @@ class Config:
             The store trims the history in batches, so the history may exceed this number by one
             eighth or by 1,024 changes, whichever is greater. With None, changes are kept until a
             `Compact` command (as in etcd) or until they exceed `history_age`.
-        history_age: Milliseconds of logical time after which a change may be discarded, even if the
-            history contains fewer than `history_changes` changes; None for no age limit.
+        history_age: Age in milliseconds after which a change may be discarded, even if the history
+            contains fewer than `history_changes` changes; None for no age limit. The age is
+            measured on the store's logical clock (`Store.clock`).
         separator: The character that splits a key into directories. The separator can be changed
             only while the store has no keys, no deleted keys in its history and no counters for
             sequential keys.

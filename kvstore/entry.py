@@ -70,9 +70,10 @@ class Entry(NamedTuple):
             deleted when the owning session ends.
         ttl: The key's TTL in milliseconds, counted from the last write or `Touch` command, or None
             if the key has no TTL.
-        expires: Logical time in milliseconds at which the key expires. The value is None if the key
-            has no TTL. The value is also None in an entry from a past revision, a watch event or a
-            `CheckOk`, and in a result's `previous` entry.
+        expires: The time at which the key expires, in milliseconds on the store's logical clock
+            (`Store.clock`). The value is None if the key has no TTL. The value is also None in an
+            entry from a past revision, a watch event or a `CheckOk`, and in a result's `previous`
+            entry.
     """
 
     key: str

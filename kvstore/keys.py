@@ -2,7 +2,7 @@ r"""Key order (by code point), prefix ranges and hidden keys.
 
 A server built on a store often has internal state, such as counters, a catalog or tokens, that must
 be replicated with the store. The server can store its internal state under hidden keys. A hidden
-key begins with NUL and must be inside a directory, such as "\0catalog/nodes/web-1". Hidden keys
+key, such as "\0catalog/nodes/web-1", begins with NUL and must be inside a directory. Hidden keys
 support every operation. However, selecting the whole store (the prefix "", or a range that starts
 at "") does not select hidden keys. This rule applies to range operations, watches, blocking-query
 indexes and quotas.
@@ -20,7 +20,8 @@ True
   version and creates a revision even if the value is unchanged.
 - With access control enabled, a client's ACL token needs write permission on the `operator`
   resource to read or write hidden keys, regardless of the token's rules for keys. No token can
-  watch hidden keys: a watch or blocking query on them needs `actor=UNRESTRICTED`.
+  watch hidden keys or run a blocking query on them. The server itself can do so by passing
+  `actor=UNRESTRICTED` to `WatchSpec` or `Watches.wait`.
 - A Shoal release without support for hidden keys rejects a snapshot that contains hidden keys.
 """
 

@@ -126,7 +126,7 @@ class Held(Refusal):
 class Delayed(Refusal):
     """The lock cannot be acquired yet, because a lock delay is in effect.
 
-    The lock delay began when the previous holder's session ended while it still held the lock.
+    A lock delay begins when a session ends without having released the lock.
 
     Attributes:
         key: The key.
@@ -344,7 +344,7 @@ class Denied(Refusal):
         operation: The denied operation, such as "put".
         label: The target of the operation: a key, the first key of a range, or the name of the node
             that a session belongs to. The label is "" for an operation on the whole store.
-        reason: A description of the rule and policy that denied the operation.
+        reason: An explanation of the denial, which names the rule that applied, if there is one.
     """
 
     code = "denied"
@@ -411,8 +411,9 @@ class Malformed(Refusal):
 class Unsupported(Refusal):
     """The store does not recognise this command.
 
-    The store also returns this refusal for a command that is not allowed inside a transaction, and
-    for a configuration whose feature level is higher than this release supports.
+    The store also returns this refusal for a configuration whose feature level is higher than this
+    release supports. Inside a `TxnFailed`, this refusal reports a command that is not allowed in a
+    transaction.
 
     Attributes:
         kind: The name of the unsupported command type or feature.
