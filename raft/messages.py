@@ -285,7 +285,7 @@ class RequestPreVoteResponse(_Vote):
 
 @attrs.define
 class InstallSnapshot(_Message):
-    """A chunk of the leader's snapshot, for a follower that lacks entries the leader compacted.
+    """A chunk of the leader's snapshot, sent to a follower that needs compacted entries.
 
     Attributes:
         index: Last index that the snapshot covers.
@@ -332,7 +332,7 @@ class TimeoutNow(_Message):
     Attributes:
         index: Index of the last entry that the leader sent. If the receiver's log has not reached
             `index`, the receiver waits for the missing entries, because it cannot win the election
-            without them. The value is 0 if the sender omitted the field.
+            without them. The value is 0 if the sender runs an older version that lacks this field.
     """
 
     index: int = 0

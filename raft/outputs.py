@@ -1,4 +1,4 @@
-"""The outputs of `Raft`: I/O requests ("effects") for the driver, and events for the application.
+"""The outputs of `Raft`: I/O requests ("effects") to perform, and events for the application.
 
 Effects are named in the imperative, and most events in the past tense. All outputs share one queue,
 in order of occurrence. `Persist`, `EntriesCommitted` and a leader's replication messages are built
@@ -67,8 +67,8 @@ class Persist(Value):
 
     Attributes:
         seq: The sequence number; the first is 1.
-        hard_state: The term, the vote, the commit index and the `regressed` flag, which replace the
-            stored values.
+        hard_state: The term, the vote, the commit index and the `regressed` flag, which marks a
+            server that lost entries (see `LogRegression`). These values replace the stored values.
         snapshot: If not None, replaces the stored snapshot. Also delete the stored entries up to
             and including the snapshot's index.
         entries: The entries to store, which replace all stored entries at or after
@@ -234,7 +234,7 @@ class Outcome(Enum):
     """The outcome is unknown: the proposal may or may not take effect.
 
     Either `Config.forward_timeout` expired, or the proposal's log entries were compacted before
-    this server could check whether they still had the proposal's term.
+    this server could check whether the proposal had been committed.
     """
 
 
@@ -286,8 +286,9 @@ class LogRegression:
 class FollowerRegressed:
     """A follower of this leader lost entries that it had acknowledged, and no longer votes.
 
-    The cluster tolerates one failure fewer until the follower is replaced, or is demoted to a
-    learner and promoted again (see `LogRegression`). Each new leader reports the follower again.
+    If the follower is a voter, the cluster tolerates one failure fewer. To repair the cluster,
+    replace the follower, or demote it to a learner and promote it again (see `LogRegression`). Each
+    new leader reports the follower again.
 
     Attributes:
         id: The follower's server ID.
@@ -312,9 +313,9 @@ class ReadFailure(Enum):
 
 @frozen
 class ReadReady:
-    """The application's state is now recent enough to serve a read.
+    """A read may be served as soon as the application has applied the log up to `index`.
 
-    `poll` returns all the `EntriesCommitted` events that the read depends on before this event.
+    This event comes after all the `EntriesCommitted` events that the read depends on.
 
     Attributes:
         read: The number that `Raft.read` returned.
@@ -457,8 +458,9 @@ class TransferFinished:
 class BacklogDrained:
     """This leader accepts proposals again, after it dropped a proposal for lack of capacity.
 
-    A leader that has unapplied entries drops a proposal that would take those entries above
-    `Config.uncommitted_entries_max` or `Config.uncommitted_size_max`.
+    `Config.uncommitted_entries_max` and `Config.uncommitted_size_max` limit the number and the
+    total size of a leader's unapplied entries. The leader drops a proposal that would exceed either
+    limit, unless there are no unapplied entries.
     """
 
 
@@ -477,8 +479,8 @@ class QuiescenceChanged:
 class MessageRejected:
     """A message from a peer was dropped.
 
-    Before dropping the message, the server may have adopted its term or recorded its sender as the
-    leader.
+    Before dropping the message, the server may have adopted the message's term or recorded the
+    sender as the leader.
 
     Attributes:
         source: The sender, according to the message.
