@@ -5,8 +5,7 @@ This module holds the followers' progress, builds their messages and applies the
 Messages are built lazily. The output queue holds one placeholder (an "intent") for each follower
 that is due to receive entries, a commit index or a heartbeat. The follower's message is built only
 when the driver calls `poll` and the placeholder reaches the front of the queue. A thousand
-proposals between two polls therefore become one message per follower, if they fit within the limits
-on one message.
+proposals between two polls therefore become one message per follower, if they fit in one message.
 
 Source: Raft paper 5.3, 5.4.2 and figure 2 (rules for leaders); dissertation 10.2.1; etcd-io/raft
 raft.go for the handling of each response.
@@ -53,7 +52,7 @@ class Replication:
     A server creates a new `Replication` each time it becomes the leader.
 
     Args:
-        core: The state that all components share.
+        core: The server's basic Raft state, such as its term, log and commit index.
         durability: Tracks how much of the local log is durable.
         applying: Receives each new commit index, and delivers the committed entries.
         transfer: Tracks a pending leadership transfer.
@@ -268,9 +267,9 @@ class Replication:
     def _next_entries(self, peer: Progress) -> AppendEntries | InstallSnapshot | None:
         """Return the next message for a follower in the REPLICATE (pipelining) state.
 
-        If there are no new entries or the in-flight limits are reached, the result is normally
-        None. If `peer.probe_due` is set, the result is instead an empty `AppendEntries`, which
-        detects lost messages.
+        No entries are sent if none are new or if the in-flight limits are reached. The result is
+        then None, unless `peer.probe_due` requests an empty `AppendEntries` to detect lost
+        messages.
         """
         log, config = self._core.log, self._core.config
         first, last = peer.next, log.last_index
@@ -473,7 +472,7 @@ class Replication:
     ) -> Progress | None:
         """Return the `Progress` of a response's sender, or None if the sender is not a member.
 
-        A response from a non-member is reported as a rejected message, unless the sender was just
+        A response from a non-member produces a `MessageRejected` event, unless the sender was just
         removed from the cluster and has not yet been notified of its removal.
         """
         peer = self.peers.get(message.source)

@@ -30,7 +30,7 @@ class Rounds:
     """The heartbeat rounds and the read lease of one leader in one term.
 
     Args:
-        core: The state that all components share.
+        core: The server's basic Raft state, such as its term, log and commit index.
         replication: Sends the heartbeats to the followers.
         confirmed: Called with the number of the latest round that a quorum has acknowledged.
 
@@ -95,9 +95,9 @@ class Rounds:
     def has_lease(self) -> bool:
         """Whether the lease is valid, so that no newer leader can exist (dissertation 6.4.1).
 
-        A quorum of voters received this leader's heartbeat after the lease began. With
-        `Config.check_quorum`, which lease reads require, each of those voters denies votes for one
-        election timeout after receiving the heartbeat.
+        The lease is safe because a quorum of voters received this leader's heartbeat after the
+        lease began. With `Config.check_quorum`, which lease reads require, each of those voters
+        denies votes for one election timeout after receiving the heartbeat.
         """
         core = self._core
         return not self._lease_void and (core.now < self._lease_begin + core.config.lease_duration)
@@ -110,7 +110,7 @@ class Rounds:
     def end_leases(self) -> None:
         """Disable leases for the rest of this term, because of a leadership transfer.
 
-        Voters grant the vote request of a transfer's target despite the lease. Even after the
+        Voters may vote for the transfer's target even while the lease is valid. Even after the
         transfer has timed out, a delayed `TimeoutNow` can make the target start an election.
         """
         self._lease_void = True

@@ -1,8 +1,8 @@
-"""The class that combines the components of one Raft server.
+"""The class that combines elections, replication and the other parts of one Raft server.
 
-This module compares the term of each message with the current term, and dispatches the message to a
-component. The module also wakes a quiescent Raft group, which is an idle group that has stopped its
-heartbeats and timers. The other modules of `raft.server` implement elections, replication and
+This module compares the term of each message with the current term, and dispatches the message to
+its handler. The module also wakes a quiescent Raft group, which is an idle group that has stopped
+its heartbeats and timers. The other modules of `raft.server` implement elections, replication and
 reads; `raft.raft` has the public API.
 
 Source: Raft paper figure 2 ("rules for servers") and 5.1; etcd-io/raft raft.go Step.
@@ -67,10 +67,10 @@ _FROM_LEADERS = frozenset((AppendEntries, Heartbeat, InstallSnapshot))
 
 
 class Server:
-    """The components of one server.
+    """One Raft server, composed of objects that each implement a part of the protocol.
 
     Attributes:
-        core: The state that all components share.
+        core: The server's basic Raft state, such as its term, log and commit index.
         durability: Tracks disk writes, and holds back the messages that depend on those writes.
         applying: Delivers committed entries to the application.
         elections: Runs the election timer, starts elections and responds to vote requests.
@@ -287,8 +287,9 @@ class Server:
     def _answer_from_the_past(self, message: Message) -> None:
         """Send the current term to a stale leader or candidate; ignore other stale messages.
 
-        The response makes a stale leader step down. Without the response, this server would keep
-        ignoring that leader, and might never rejoin the cluster (etcd issue 8501).
+        The response makes a stale leader step down. Without the response, that leader might never
+        learn of the later term. This server would then keep ignoring the leader's messages, and
+        might never rejoin the cluster.
         """
         core = self.core
         if isinstance(message, (RequestVote, RequestPreVote)):
