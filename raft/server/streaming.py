@@ -1,6 +1,7 @@
-"""The lifetime of snapshot files, on a server whose storage streams snapshots.
+"""Decides when a snapshot file may be deleted.
 
-This module decides when a file may be deleted.
+This module applies to a server that keeps its snapshots in files instead of in memory
+(`Stored.streaming`).
 
 A file is needed while it holds the current snapshot, while it is being sent to a follower, and
 while the application may be restoring it. A file's deletion is requested in the `Persist` that

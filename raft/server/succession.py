@@ -43,7 +43,7 @@ class DiskWatch:
         """Return whether the leader's disk has stalled.
 
         The disk has stalled if some committed entries are not yet durable and no write has finished
-        for `Config.disk_limit` seconds. While a snapshot from `compact` is being written, the
+        for `Config.disk_limit` seconds. While a snapshot from `Raft.compact` is being written, the
         timeout is extended by the time needed to write that snapshot at `SNAPSHOT_RATE_MIN` bytes
         per second.
         """

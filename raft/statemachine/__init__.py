@@ -1,10 +1,10 @@
 """A replicated state machine on top of `Raft`: the recommended way to build a service.
 
-The user supplies a transport for bytes, a storage, and an application that has the methods `apply`,
-`snapshot` and `restore`. This package restores the state at startup, takes snapshots and compacts
-the log. The package forwards commands to the leader, deduplicates retried commands, and matches
-results to requests. The package also serves linearizable queries, and adds, promotes and removes
-servers. See `raft/README.md` for the manual.
+The user supplies a transport that carries bytes, storage for the log, and an application that has
+the methods `apply`, `snapshot` and `restore`. This package restores the state at startup, takes
+snapshots and compacts the log. The package forwards commands to the leader, deduplicates retried
+commands, and matches results to requests. The package also serves linearizable queries, and adds,
+promotes and removes servers. See `raft/README.md` for the manual.
 
 >>> from random import Random
 >>> class Total:

@@ -27,9 +27,10 @@ class Application(Protocol):
     - `query(query: bytes) -> Any` evaluates a query and must not change the state.
     - `save_checkpoint(checkpoint: bytes) -> None` and `load_checkpoint() -> bytes | None` are
       required if the application stores its own state durably. A checkpoint is an opaque value that
-      contains the applied index and the session table. `save_checkpoint` must commit the checkpoint
-      in one transaction with all of the application's changes since the previous checkpoint.
-      `load_checkpoint` returns the last committed checkpoint, or None.
+      contains the applied index and the table of client sessions, which detects retried commands.
+      `save_checkpoint` must commit the checkpoint in one transaction with all of the application's
+      changes since the previous checkpoint. `load_checkpoint` returns the last committed
+      checkpoint, or None.
     - `snapshot_chunks() -> Iterable[bytes]` and `restore_chunks(chunks: Iterator[bytes]) -> None`
       replace `snapshot` and `restore` for a state that is larger than memory. Such a state also
       needs a `raft.wal.StreamingStorage`; otherwise the chunks are joined in memory.
@@ -62,7 +63,10 @@ class ChunkedApplication(Protocol):
 
 
 class Applier(SessionState):
-    """Calls an application for each task, and executes a retried command at most once.
+    """Runs the tasks of a `ReplicatedStateMachine` by calling the application's methods.
+
+    A task is an `Apply`, `Query`, `TakeSnapshot` or `Restore` output. A retried command is executed
+    at most once.
 
     An applier shares no state with its `ReplicatedStateMachine`, so the applier may run on another
     thread. An applier can also be used wherever a `raft.testing.Application` is expected.
@@ -139,8 +143,8 @@ class Applier(SessionState):
 
         Returns:
             The command's result, if the entry is a new command or a duplicate whose result is still
-            stored. None, if the entry comes from `propose_internal`. Otherwise, the
-            `raft.sessions.Outcome`, such as `SessionRegistered` or `SessionExpired`.
+            stored. None, if the entry comes from `ReplicatedStateMachine.propose_internal`.
+            Otherwise, the `raft.sessions.Outcome`, such as `SessionRegistered` or `SessionExpired`.
         """
         outcome = self.begin(index, entry)
         if type(outcome) is Execute:

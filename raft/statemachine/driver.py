@@ -1,4 +1,4 @@
-"""A minimal I/O driver for `ReplicatedStateMachine`, built on a storage and a send function."""
+"""A minimal I/O driver that connects a `ReplicatedStateMachine` to storage and to a transport."""
 
 from __future__ import annotations
 
@@ -42,7 +42,8 @@ def pump(
             restart under the same id.
         handle: Called with each output that is not a message, a `Persist` or a request outcome.
             These outputs include the events of `Raft`. Unless `server` is an `InlineStateMachine`,
-            they also include the tasks and each `SnapshotChunkRequested`.
+            they also include each `Task` (work for the application, such as `Apply`) and each
+            `SnapshotChunkRequested`.
 
     Returns:
         The `RequestCompleted` and `RequestFailed` outputs of this call, in the order of emission.

@@ -16,6 +16,8 @@ _TASKS = frozenset({Apply, Query, TakeSnapshot, Restore})
 class InlineStateMachine(ReplicatedStateMachine):
     """A `ReplicatedStateMachine` whose `poll` runs every task, instead of returning the task.
 
+    A task is work for the application: an `Apply`, `Query`, `TakeSnapshot` or `Restore` output.
+
     Use this class if applying commands and taking or restoring snapshots take much less time than
     an election timeout. `poll` calls the application, so `poll` propagates the application's
     exceptions. However, an exception from the application's `query` method only fails that query. A

@@ -231,12 +231,15 @@ class ReplicatedStateMachine:
             self._outbox.follow_leader(now)
 
     def persisted(self, seq: int, now: float) -> None:
-        """Report that everything up to `Persist(seq)` is durable."""
+        """Report that every `Persist` up to and including number `seq` is durable."""
         self.raft.persisted(seq, self._clock(now))
         self._follow_leader()
 
     def unreachable(self, peer: str, now: float) -> None:
-        """Report a failed connection to a peer. This call is optional; see `Raft.unreachable`."""
+        """Report a failed connection to a peer; see `Raft.unreachable`.
+
+        This call is optional unless the cluster uses `quiesce`.
+        """
         self.raft.unreachable(peer, self._clock(now))
         self._follow_leader()
 
@@ -346,8 +349,8 @@ class ReplicatedStateMachine:
             query: The argument of the application's `query`.
             now: The current time.
             context: Any value. It is returned in `RequestCompleted` or `RequestFailed`.
-            lease: Whether the leader may confirm the read from its lease instead of a round of
-                heartbeats; see `Raft.read`.
+            lease: Whether a leader with a valid lease may skip the round of heartbeats that
+                confirms the read; see `Raft.read`.
 
         Returns:
             The request number.
