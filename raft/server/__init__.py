@@ -4,7 +4,8 @@ The modules are listed in a suggested reading order. Numbers in parentheses are 
 paper, or of Ongaro's dissertation where noted.
 
 - `core`: the state of figure 2, which all modules share; `log`: the log entries.
-- `server`: the rules for servers, message dispatch, and the construction of the components.
+- `server`: the rules for servers, message dispatch, and the construction of the objects that the
+  other modules define.
 - `elections`: timers, campaigns and votes (5.2, 5.4.1; dissertation 9.6).
 - `leading`, `replication`, `progress`: the leader's rules (5.3, 5.4.2); `transfer`: leadership
   transfer (dissertation 3.10); `following`: the follower's rules (5.3).

@@ -5,10 +5,10 @@ This module advances the commit index and emits `EntriesCommitted`.
 Entries are delivered once they are committed and locally durable, so an application with durable
 state is never ahead of its log.
 
-A configuration takes effect when its entry is delivered. Quorums of consecutive configurations
-overlap, so an election is unsafe only if the candidate's configuration is at least two changes out
-of date. No such candidate can win an election. Let A and B be the first two committed configuration
-entries that have not taken effect on the candidate, with A before B.
+A configuration takes effect when its entry is queued for delivery. Quorums of consecutive
+configurations overlap, so an election is unsafe only if the candidate's configuration is at least
+two changes out of date. No such candidate can win an election. Let A and B be the first two
+committed configuration entries that have not taken effect on the candidate, with A before B.
 
 1. A leader appends B only after A is committed and has taken effect on that leader.
 2. Any message that carries B therefore also reports A as committed. The receiver stores B and the
@@ -39,7 +39,7 @@ class Applying:
     """Delivers committed entries and leaders' snapshots to the application, in log order.
 
     Args:
-        core: The state that all components share.
+        core: This server's Raft state, such as its term and log.
         durability: Tracks how much of the local log is durable.
         switched: Called with the previous configuration when a new one takes effect.
         applied: Called after entries were queued for delivery to the application.

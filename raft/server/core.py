@@ -1,4 +1,4 @@
-"""The state that a server's components share, including the Raft paper's variables (figure 2).
+"""One server's state, including the variables in figure 2 of the Raft paper.
 
 This module holds the output queue, the time and the current leader, but no protocol rules.
 
@@ -37,7 +37,8 @@ class Core:
         id: This server's ID.
         config: The server's settings.
         rng: This server's private random number generator.
-        now: The greatest `now` that was passed with any input, in seconds. It never decreases.
+        now: The greatest `now` that was passed to a method of `Raft`, in seconds. It never
+            decreases.
         term: The current term (currentTerm). Persistent.
         voted_for: The candidate that this server voted for in `term`, or None (votedFor).
             Persistent.
@@ -61,8 +62,8 @@ class Core:
             server starts, or wakes from quiescence as a follower.
         quiescent: Whether this server has stopped its heartbeats and timers because the cluster is
             idle.
-        down: Members that the driver reported as unreachable. A member leaves the set when it sends
-            a message or is reported as reachable.
+        down: Members that the caller of `Raft` reported as unreachable. A member leaves the set
+            when it sends a message or is reported as reachable.
         outputs: The queue that `poll` reads, oldest first. An item is an output, or a pair
             (function, argument) from which `poll` builds an output.
         stats: The server's counters.

@@ -1,6 +1,7 @@
 """Disk writes, and the messages that have to wait for those writes.
 
-This module builds the `Persist`s and withholds the messages that depend on them.
+This module builds the `Persist` outputs, which request disk writes. It also withholds the messages
+that depend on those writes.
 
 A vote, a vote request or an acknowledgement may be sent only when the state that it reports is
 durable. That state is the term, the vote, the acknowledged entries, or a candidate's whole log. A
@@ -209,8 +210,8 @@ class Durability:
     def acknowledge(self, leader: str, index: int) -> None:
         """Send the leader an acknowledgement of the entries up to `index` once they are durable.
 
-        If several acknowledgements wait for the same write, only the one with the highest index is
-        sent.
+        If the last withheld message is an acknowledgement that waits for the same write and does
+        not have a higher index, the new acknowledgement replaces that message.
         """
         core, gate = self._core, self._gate
         if gate and gate[-1][0] == self._seq + self._dirty:

@@ -39,7 +39,7 @@ class Elections:
     """Starts an election after an election timeout, and responds to other servers' vote requests.
 
     Args:
-        core: The state that all components share.
+        core: This server's Raft state, such as its term and log.
         durability: Withholds votes and vote requests until the state that they report is durable.
         applying: Receives the commit indexes that vote requests and vote responses carry.
         begin_leading: Called when an election is won.
@@ -210,7 +210,10 @@ class Elections:
         return since + self._timeout
 
     def handle_timeout(self) -> None:
-        """Campaign if the election timeout has elapsed."""
+        """Campaign if the election timeout has elapsed.
+
+        If a committed configuration has not yet taken effect, restart the timer instead.
+        """
         core, due = self._core, self.next_timeout()
         if due is None or due > core.now:
             return
@@ -252,7 +255,10 @@ class Elections:
         return self.is_promotable and not self._has_unapplied_configuration()
 
     def campaign(self, cause: Cause) -> None:
-        """Start an election; a leadership transfer skips the pre-vote."""
+        """Start an election.
+
+        If `Config.pre_vote` is set, a pre-vote comes first, except in a leadership transfer.
+        """
         transfer = cause is Cause.TRANSFER
         if self._core.config.pre_vote and not transfer:
             self._ask_in_advance(cause)
@@ -307,10 +313,10 @@ class Elections:
             self._become_leader()
 
     def _wins_by(self, message: RequestVoteResponse | RequestPreVoteResponse) -> bool:
-        """Count a voter's first response; return whether this server has now won the election.
+        """Count a voter's response; return whether this server has won the pre-vote or election.
 
-        Repeated responses from the same voter are ignored. If the election is lost, the server
-        becomes a follower and waits for a leader or for the next election timeout.
+        Repeated responses from the same voter are ignored. If the server has lost, it becomes a
+        follower and waits for a leader or for the next election timeout.
         """
         core, configuration = self._core, self._core.configuration
         if message.source not in configuration.all_voters:

@@ -40,7 +40,10 @@ class Following:
     # --- entries
 
     def on_append(self, message: AppendEntries) -> None:  # noqa: C901  # hot path: not split up
-        """Append and acknowledge the leader's entries, replacing any conflicting local entries."""
+        """Append and acknowledge the leader's entries if the consistency check passes.
+
+        The leader's entries replace any conflicting local entries.
+        """
         core, entries = self._core, message.entries
         count = len(entries.payloads)
         if count and not self._is_sound(message):
@@ -122,7 +125,7 @@ class Following:
         """Append the entries that the log lacks; truncate only at a conflict (paper figure 2).
 
         A delayed message that lacks the newest entries must not remove entries that were
-        acknowledged after it was sent.
+        acknowledged in the meantime.
         """
         core, log, entries = self._core, self._core.log, message.entries
         missing = log.first_missing(entries)
