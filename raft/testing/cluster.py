@@ -45,7 +45,7 @@ from raft.wal.streaming import SnapshotFiles
 
 
 def make_raft(birth: Birth) -> Raft:
-    """Return a plain `Raft`. This is the default factory of `Cluster`."""
+    """Return a plain `Raft`. This is the default for the `make` argument of `Cluster`."""
     return Raft(birth.name, birth.config, rng=birth.rng, now=birth.now, stored=birth.stored)
 
 
@@ -87,8 +87,9 @@ class Cluster(Network):
         """Prepare an empty cluster.
 
         Args:
-            make: Creates one server's state machine: any object that has the sans-I/O interface of
-                `Raft` and outputs `Persist` and `SendMessage`.
+            make: A function that creates one server's state machine. The state machine can be any
+                object that has the sans-I/O interface of `Raft`, including the `Persist` and
+                `SendMessage` outputs.
             seed: The seed for all randomness.
             config: The default settings of the servers.
             latency: Minimum and maximum message latency, in seconds.
@@ -106,7 +107,8 @@ class Cluster(Network):
             application: Creates a server's application each time the server starts.
             make_disk: Called with a random number generator to create each server's disk. If None,
                 each server gets a plain `Disk`.
-            view: Returns the `Raft` inside a custom state machine.
+            view: A function that takes a state machine from `make` and returns the `Raft` that the
+                state machine wraps. The default returns the state machine itself.
             on_output: Called with the server's name and each output, before the output is
                 processed.
             on_input: Called before each input, with the server's name, the method name and the
@@ -215,7 +217,7 @@ class Cluster(Network):
         return self.invariants.committed.get(log_id.index) == log_id.term
 
     def agreed(self, among: Iterable[str] | None = None) -> bool:
-        """Return whether there is a leader, and all running members have applied its whole log.
+        """Return whether a leader exists and all running members have applied its whole log.
 
         If `among` is given, only the members named in `among` are compared with the leader.
         """
@@ -341,7 +343,10 @@ class Cluster(Network):
             self._arm(name, self.machines[name])
 
     def set_sync(self, name: str, sync: tuple[float, float] | None) -> None:
-        """Set the (minimum, maximum) seconds that a server's fsync takes; None for the default."""
+        """Set the duration of a server's disk syncs.
+
+        `sync` is the minimum and maximum duration in seconds, or None for the cluster's default.
+        """
         self.expect(name)
         if sync is None:
             self._syncs.pop(name, None)
@@ -620,7 +625,7 @@ class Cluster(Network):
     # --- events
 
     def _event(self, host: Host, event: Any) -> None:
-        """Trace an event, and pass it to the application or to the invariant checker."""
+        """Trace an event and, depending on its type, update the application or check invariants."""
         kind, checks = type(event), self.invariants
         if self._traced:
             self.trace.append((self.now, host.name, event))

@@ -158,7 +158,10 @@ class Disk:
         self._payloads += entries.payloads
 
     def _keep_snapshot(self, snapshot: Snapshot, truncate_from: int) -> None:
-        """Store a new snapshot, and drop all but the last `trailing` log entries that it covers."""
+        """Store a new snapshot, and compact the log.
+
+        Of the log entries that the snapshot covers, at most the last `trailing` entries are kept.
+        """
         foreign = truncate_from and self.term_at(snapshot.index) != snapshot.term
         self.snapshot = snapshot
         if truncate_from:

@@ -152,8 +152,8 @@ class Host:
         is_over: Whether the process has crashed, and so produces no more outputs.
         is_busy: Whether polling of the outputs is delayed.
         is_writing: Whether a disk sync is in progress.
-        is_late: Whether the state machine's next deadline was not in the future after the last
-            `handle_timeout`, which violates an invariant.
+        is_late: Whether a timer was still due immediately after the last `handle_timeout`. Such a
+            timer violates the `busy` invariant.
         fuse: The number of outputs that remain until the process crashes; 0 if no crash is
             scheduled.
     """

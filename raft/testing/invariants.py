@@ -94,8 +94,8 @@ class Invariants:
     | `configuration-safety` | at most one pending membership change; old and new quorums overlap |
     | `outcomes` | an entry that was reported as lost is never committed |
     | `reads` | a read sees every entry that any server applied before the read began |
-    | `progress` | match indexes stay within the followers' durable logs; in-flight limits hold |
-    | `outbox` | votes are durable before they are sent, and entries before they are acknowledged |
+    | `progress` | no match index exceeds the follower's last durable index; in-flight limits hold |
+    | `outbox` | a server sends only durable votes, and acknowledges only durable entries |
     | `mutation` | a message is not modified after it is sent |
     | `busy` | after `handle_timeout`, the next deadline is in the future |
     | `bounded` | a step has a bounded number of outputs; `Persist.seq` numbers are consecutive |
@@ -320,7 +320,10 @@ class Invariants:
             before = entry.term
 
     def _check_snapshot(self, name: str, snapshot: Snapshot) -> None:
-        """Compare a snapshot with the committed entry and other snapshots at the same index."""
+        """Check that a snapshot has the term of the committed entry at the snapshot's index.
+
+        Unless the server is a witness, also compare the data with earlier snapshots at that index.
+        """
         term = self.committed.get(snapshot.index)
         if term != snapshot.term:
             raise InvariantBroken(
@@ -517,8 +520,8 @@ class Invariants:
             name: The server's name.
             life_number: The sequence number of the server's current process.
             machine: The server's `Raft`.
-            is_late: Whether the server's next deadline was not in the future after
-                `handle_timeout`, which violates the rule `busy`.
+            is_late: Whether a timer was still due immediately after `handle_timeout`. Such a timer
+                violates the rule `busy`.
 
         Raises:
             InvariantBroken: The server breaks a rule.
