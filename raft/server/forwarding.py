@@ -1,10 +1,11 @@
-"""Tracks proposals that a follower forwards to its leader, until their outcome is known.
+"""Tracks the proposals that a follower forwards to its leader, and reports their outcomes.
 
 The network may lose a request or its response. If the network duplicates a request, the proposals
 are applied twice, unless the application uses `raft.sessions`.
 
-Source: Raft dissertation 6.2; etcd-io/raft (MsgProp). Deviation: unlike etcd, this module reports
-the outcome of every forwarded batch.
+Source: Raft dissertation 6.2; etcd-io/raft (MsgProp). Unlike etcd-io/raft, this module emits
+`ForwardFinished` for every forwarded batch. If the batch's result is still unknown after
+`Config.forward_timeout`, the outcome is `Outcome.EXPIRED`.
 """
 
 from __future__ import annotations

@@ -35,7 +35,7 @@ class Leader:
     """A leader's state for one term, from the election until the server steps down.
 
     Args:
-        core: The state that all components share.
+        core: This server's Raft state, such as its term, log and configuration.
         durability: Tracks how much of the local log is durable.
         applying: Advances the commit index and delivers committed entries to the application.
         transfer: Tracks a pending leadership transfer.
@@ -322,8 +322,9 @@ class Leader:
     def resign(self, cause: Cause) -> None:
         """Step down, and ask a follower to start an election immediately.
 
-        The follower must be electable, and must have responded within the last election timeout.
-        If there is no such follower, the leader still steps down.
+        The follower must be a voter that is not a witness, has not lost log entries, and has
+        responded within the last election timeout. If there is no such follower, the leader still
+        steps down.
         """
         core = self._core
         since = core.now - core.config.election_timeout
@@ -380,8 +381,8 @@ class Leader:
     def wake(self) -> None:
         """Resume heartbeats after quiescence.
 
-        Reachable followers are treated as active, because no responses were expected from them
-        while the group was quiescent.
+        No responses were expected while the cluster was quiescent. Each follower is therefore
+        treated as if it had just responded, unless it was reported as unreachable.
         """
         core = self._core
         for peer in self.replication.peers.values():

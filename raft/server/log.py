@@ -106,7 +106,7 @@ class Log:
         return found.between(first, first + max(fitting, 1) - 1)
 
     def base_within(self, first: int, last: int, size_max: int) -> int:
-        """Return a compaction index that keeps at most `size_max` bytes of entries up to `last`.
+        """Return the index up to which to compact, so that the retained entries fit a size limit.
 
         The result is the lowest index between `first` and `last` such that the entries after that
         index, up to `last`, total at most `size_max` bytes. An entry's size is its payload size
@@ -176,7 +176,7 @@ class Log:
     # --- appending as a follower
 
     def first_missing(self, entries: Entries) -> int:
-        """Return the index of the first of `entries` that the log lacks, or 0 if it has all.
+        """Return the index of the first entry in `entries` that is not in the log, or 0 if none.
 
         Terms never decrease along a log, so consecutive entries of one term all match if the first
         and the last of them match. `entries` must not be empty, and the log must contain the entry

@@ -1,7 +1,7 @@
 """Reports when entries that this server proposed as leader are lost or have an unknown outcome.
 
-This module tracks the ranges of entries whose outcome is undecided. `EntriesCommitted` reports the
-committed entries.
+This module tracks the ranges of entries whose outcome is undecided. It does not report entries that
+commit, because the application receives those in the `EntriesCommitted` output.
 
 An entry is not yet lost when the next leader removes it from this server's log: another server may
 still have it, win a later election, and commit it. An entry is lost once a different entry is
@@ -91,12 +91,14 @@ class OpenProposals:
     def replaced(self, index: int, term: int) -> None:
         """Report tracked proposals as lost or expired when a leader's snapshot replaces the log.
 
+        Proposals before `index` are reported as expired, because their outcome is unknown. The
+        proposal at `index` is also reported as expired if its term is `term`. If its term differs,
+        that proposal and the following ones are lost. Proposals after `index` are also lost if
+        their term is earlier than `term`.
+
         Args:
-            index: Last index that the snapshot covers. Proposals at lower indexes are reported as
-                expired, because their outcome is unknown.
-            term: Term of the entry at `index`. If this server's proposal at `index` has a different
-                term, that proposal and the following ones are lost. Proposals after `index` are
-                also lost if their term is earlier than `term`.
+            index: Last index that the snapshot covers.
+            term: Term of the snapshot's last entry.
         """
         ranges, self.ranges = self.ranges, []
         for ids in ranges:

@@ -41,8 +41,8 @@ class Progress:
         state: The replication state: PROBE, REPLICATE or SNAPSHOT.
         paused: Whether sending entries is paused until the follower responds to the last
             `AppendEntries` or to a heartbeat; used only in the PROBE state.
-        probe_due: Whether to send an `AppendEntries` even if there are no new entries, because the
-            last responses may have been lost.
+        probe_due: Whether to send an `AppendEntries` even if there are no new entries, for example
+            because the last responses may have been lost.
         sent_commit: The last commit index that was sent to the follower.
         heard_at: Time of the follower's last response in this term, in seconds. The initial value
             is the time at which this record was created. Waking from quiescence sets the value to
@@ -64,7 +64,8 @@ class Progress:
             compaction finds that the follower has caught up.
         rejected_size: Size in bytes of the last snapshot that the follower rejected. None if the
             follower has rejected no snapshot, or has since entered REPLICATE.
-        is_regressed: Whether the follower reported that it lost entries and does not vote.
+        is_regressed: Whether the follower reported that it has lost acknowledged entries. Such a
+            follower does not vote.
         priority: The election priority (`Config.priority`) that the follower reported.
     """
 

@@ -3,12 +3,12 @@
 This module holds the local application's pending reads. On a leader, it also holds the followers'
 pending reads.
 
-A read is linearizable at a leader's commit index if a quorum confirms that server's leadership
-after the read began. The leader therefore records its commit index as the read index, and starts a
-heartbeat round. All reads that begin before the driver polls the round's heartbeats share that
-round. The read may proceed once a quorum has acknowledged the round and the index is applied. A
-leader does not know the commit index until it has committed an entry of its own term, even in a
-single-server cluster.
+For a read to be linearizable, a quorum must confirm after the read began that the leader is still
+the leader. The leader therefore records its commit index as the read index, and starts a round of
+heartbeats. The read may proceed once a quorum has acknowledged the round and the read index is
+applied. Other reads can share the round until `poll` returns the round's first heartbeat for
+sending. A leader does not know the commit index until it has committed an entry of its own term,
+even in a single-server cluster.
 
 A follower's `ReadIndex` request can count as that follower's heartbeat response, because
 the request is sent after the read began and carries the follower's term. If that term is the
@@ -303,7 +303,7 @@ class Reads:
     # --- time
 
     def next_timeout(self) -> float | None:
-        """Return the time at which the oldest read expires, or None if no read is pending."""
+        """Return the time at which the oldest local read expires, or None if there is none."""
         return self._deadlines[0][0] if self._deadlines else None
 
     def handle_timeout(self) -> None:
