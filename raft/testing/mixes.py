@@ -1,9 +1,10 @@
 """The random parameters of a `Chaos` run: settings, faults, and the frequency of each step.
 
-Each seed gets different parameters, because varied parameters find more bugs than one fixed set
-(swarm testing, Groce et al. 2012). Each set of parameters (a `Mix`) has a theme, which makes
-certain steps frequent. Without themes, some situations would be rare, such as a partitioned leader
-that still receives reads, or a fault during a joint configuration.
+A step is one action, such as a crash, a restart or a client request. Each seed gets different
+parameters, because varied parameters find more bugs than one fixed set (swarm testing, Groce et al.
+2012). Each set of parameters (a `Mix`) has a theme, which makes certain steps frequent. Without
+themes, some situations would be rare, such as a partitioned leader that still receives reads, or a
+fault during a joint configuration.
 """
 
 from __future__ import annotations
@@ -69,7 +70,8 @@ class Mix:
         witness: Whether one of the initial voters is a witness.
         latency: Minimum and maximum message latency, in seconds.
         sync: Minimum and maximum duration of a disk sync, in seconds.
-        poll_delay: Maximum delay before outputs are polled, in seconds.
+        poll_delay: Maximum time in seconds before the simulator collects a server's outputs, such
+            as messages to send. The delay simulates a busy process.
         fifo: Whether messages between two servers never overtake each other.
         loss: Probability that a message is lost.
         duplication: Probability that a message is delivered twice.

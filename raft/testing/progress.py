@@ -98,7 +98,11 @@ def standing(cluster: Cluster) -> str:
 
 
 def _may_sleep(cluster: Cluster, leader: str) -> bool:
-    """Return whether all members are running, have converged, and enable `Config.quiescence`."""
+    """Return whether the cluster can be expected to become quiescent.
+
+    Among other conditions, all members must be running, must have caught up with the leader, and
+    must have `Config.quiescence` enabled.
+    """
     configuration = cluster.machine(leader).configuration
     members = configuration.members
     return (

@@ -259,7 +259,7 @@ class Compact:
     def happen(self, cluster: Any) -> None:
         """Compact the log of each running server that has applied entries since its snapshot.
 
-        Paused servers, and state machines without a `compact` method, are skipped.
+        A server is skipped if it is paused or has no `compact` method (see `Cluster.has_input`).
         """
         for name, host in list(cluster.machines.items()):
             snapshot = cluster.machine(name).snapshot

@@ -266,7 +266,7 @@ def entries_of_every_kind_are_kept(open_storage: Open) -> None:
 
 
 def entries_replace_everything_from_their_first_index_on(open_storage: Open) -> None:
-    """Check that new entries replace all stored entries at or after `entries.first_index`.
+    """Check that new entries replace all stored entries at or after the first new entry's index.
 
     Stored entries beyond the last new entry are removed too.
     """
@@ -298,7 +298,10 @@ def a_truncation_removes_the_tail(open_storage: Open) -> None:
 
 
 def a_snapshot_leaves_the_entries_behind_it(open_storage: Open) -> None:
-    """Check that a snapshot that matches the log preserves the entries after its index."""
+    """Check that writing a snapshot preserves the log entries after the snapshot's index.
+
+    This rule applies if the log contains an entry with the snapshot's index and term.
+    """
     state = HardState(1, None, 3)
     _writes(
         open_storage,
