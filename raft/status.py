@@ -27,9 +27,9 @@ class PeerStatus:
         state: The replication state: probe, replicate or snapshot.
         inflight: Number of unacknowledged messages with entries.
         inflight_size: Total size of the entries in the unacknowledged messages, in bytes.
-        silent_for: Seconds since the member's last response. The count starts from 0 when the
-            leader begins to track the member. When a quiescent leader wakes, the count restarts for
-            each member that was not reported as unreachable.
+        silent_for: Seconds since the member's last response. The value starts from 0 when the
+            leader is elected or the member is added. The value is also reset when an idle
+            (quiescent) leader resumes heartbeats, unless the member was reported as unreachable.
         is_learner: Whether the member is a learner.
         waiting_for: Why replication to the member is paused; "" if it is not paused.
         regressed: Whether the member has lost log entries that it had acknowledged, and therefore
@@ -61,8 +61,8 @@ class Status:
         voted_for: The candidate that the server voted for in `term`, or None.
         leader: The leader, or None if the leader is unknown.
         commit_index: The highest index that is known to be committed.
-        applied_index: The index of the last committed entry that `poll` has returned for the
-            application to apply.
+        applied_index: The index of the last committed entry that `Raft.poll` has delivered to the
+            application, either as an entry or as part of a snapshot.
         durable_index: The last index that is durable on this server.
         first_index: Index of the first entry in memory.
         last_index: Index of the last entry.

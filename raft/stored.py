@@ -52,7 +52,10 @@ _REFERENCE: Final = re.compile(
 
 @frozen
 class SnapshotFile:
-    """Describes the file that holds a streamed snapshot's data; the storage manages the file.
+    """The name, size and checksum of the file that holds a streamed snapshot's data.
+
+    A streamed snapshot keeps the application's state in a file instead of in memory. The storage
+    manages the file.
 
     Attributes:
         name: Identifies the file: up to 100 ASCII letters, digits, hyphens and underscores,
@@ -124,8 +127,9 @@ class Snapshot:
         term: Term of the entry at `index`.
         configuration: The configuration as of `index`.
         configuration_index: Index of the log entry that contains `configuration`; at most `index`.
-        data: The application's state. In a streamed snapshot, `data` is a short reference to
-            `file`, and the storage saves that reference like ordinary snapshot data.
+        data: The application's state. If the state is kept in a separate file (a streamed
+            snapshot), `data` is only a short reference to `file`. The storage saves that reference
+            like ordinary snapshot data.
     """
 
     index: int

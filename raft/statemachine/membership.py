@@ -3,10 +3,11 @@
 Any server except a witness can submit these requests. If `Settings.forwarding` is false, only the
 leader can. A request is retried when the leader changes.
 
-A request is sent to the leader as a log entry. The leader of that entry's term then makes the
-configuration changes: it adds a new server as a learner, and promotes the learner once it has
-caught up. The requesting server resends the entry until its own cluster configuration reflects the
-requested change, or until the request fails or times out.
+A request is sent to the leader, which appends the request to its log. Once that entry is applied,
+the same leader makes the configuration changes. The leader adds a new server as a learner, and
+promotes the learner once the learner has caught up. The requesting server resends the entry until
+its own cluster configuration reflects the requested change, or until the request fails or times
+out.
 
 Source: Raft dissertation 4.2.1.
 """
@@ -52,7 +53,7 @@ class Goal:
     An `address` or `metadata` of None leaves the current value unchanged.
 
     Raises:
-        ValueError, TypeError: The id, the address or the metadata is invalid.
+        ValueError, TypeError: `server`, `address` or `metadata` is invalid.
     """
 
     server: str
@@ -120,7 +121,7 @@ class _Assignment:
 
 
 class Membership:
-    """The membership requests that one server has submitted, or executes as the leader.
+    """Tracks one server's membership requests. On the leader, also executes all servers' requests.
 
     Args:
         raft: The server's Raft.

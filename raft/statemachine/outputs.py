@@ -1,9 +1,10 @@
 """The outputs that a replicated state machine adds to the outputs of `Raft`.
 
-A task is work for the application. The driver runs the tasks in order, on any thread, and passes
-each task's result to `ReplicatedStateMachine.finished`. `RequestCompleted` and `RequestFailed`
-report the outcomes of requests. For speed, `Apply`, `Query` and `RequestCompleted` are not frozen;
-treat them as immutable.
+`Apply`, `Query`, `TakeSnapshot` and `Restore` are tasks: work that the application must do. The
+calling code (the driver) runs the tasks in order, on any thread, and passes each task's result to
+`ReplicatedStateMachine.finished`. `RequestCompleted` and `RequestFailed` report the outcomes of
+requests. For speed, `Apply`, `Query` and `RequestCompleted` are not frozen; treat them as
+immutable.
 """
 
 from __future__ import annotations
@@ -85,7 +86,8 @@ class RequestCompleted:
     Attributes:
         request: The request number that `submit`, `query` or another request method returned.
         result: The application's result for a command or a query; None for a membership change. For
-            `execute`, the result may also be a `raft.sessions.Outcome`; see `Applier.apply`.
+            a client session's request (`ReplicatedStateMachine.execute`), the result may also be a
+            `raft.sessions.Outcome`; see `Applier.apply`.
         context: The `context` argument that the caller passed with the request.
     """
 

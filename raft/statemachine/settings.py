@@ -40,11 +40,13 @@ class Settings:
         snapshot_bytes: Take a snapshot once this many bytes of entries have been applied since the
             last snapshot, regardless of the number of entries. This limit bounds the size of the
             log in memory.
-        request_timeout: Seconds for which `submit` retries a command before the request fails.
+        request_timeout: Seconds for which a command passed to `ReplicatedStateMachine.submit` is
+            retried before the request fails.
         membership_timeout: Seconds after which an `add_server` or `remove_server` request fails.
             The timeout includes the time that a new server needs to catch up.
         requests_max: Maximum number of pending requests of each kind: submitted commands, queries
-            and membership changes. Requests passed to `execute` are not counted.
+            and membership changes. Requests passed to `ReplicatedStateMachine.execute` are not
+            counted.
         unapplied_max: Maximum number of committed entries that may wait for a slow application.
             Above this limit, a leader rejects new commands and a follower ignores `AppendEntries`
             messages, until the backlog is within the limit again.

@@ -92,12 +92,13 @@ class Chaos:
 
         Args:
             seed: The seed that determines the whole run.
-            steps: Fault injection stops once the servers have handled this many inputs in total.
+            steps: The length of the fault injection phase, as the total number of inputs that the
+                servers handle. An input is a call such as `Raft.receive` or `Raft.handle_timeout`.
             theme: A key of `raft.testing.mixes.THEMES`, which determines the kinds of step that are
                 most frequent. None selects a random theme.
-            make: Creates one server's state machine. If the state machine lacks an optional input
-                method of `Raft`, the run skips the steps that would call that method. Unless `use`
-                is given, the state machine must have `propose_many` and `forward`.
+            make: Creates one server's state machine. The state machine may lack methods of `Raft`
+                such as `read` or `transfer`; the run then skips the steps that need those methods.
+                Unless `use` is given, the state machine must have `propose_many` and `forward`.
             view: Returns the `Raft` inside a custom state machine.
             application: Creates the application of each server.
             use: A client operation to run instead of random proposals. The operation is called with
@@ -439,7 +440,7 @@ class Chaos:
     # --- recovery
 
     def _heal_all(self) -> None:
-        """Remove all faults. Servers that no quorum needs may remain stopped."""
+        """Remove all faults, but leave the servers from `_removed` and `_dead` stopped."""
         cluster = self.cluster
         self._tell("heal everything")
         cluster.heal()
@@ -478,7 +479,7 @@ class Chaos:
         return [name for name in self.cluster.names if name not in members]
 
     def _dead(self) -> set[str]:
-        """Choose which crashed servers stay down. The other servers can still elect a leader."""
+        """Choose crashed servers to leave down, such that the cluster can still elect a leader."""
         dead: set[str] = set()
         if self._rng.random() < 0.5:
             for name in self.cluster.names:
@@ -542,7 +543,7 @@ class Chaos:
         return None
 
     def _is_settled(self) -> bool:
-        """Return whether all servers have converged and the leader accepts proposals."""
+        """Return whether the running members have converged with no pending leader transfer."""
         cluster = self.cluster
         return cluster.agreed() and all(
             cluster.machine(name).status().transferee is None for name in cluster.machines
