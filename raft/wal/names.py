@@ -34,6 +34,6 @@ def segment_numbers(names: Iterable[str]) -> list[int]:
 
 
 def snapshot_names(names: Iterable[str]) -> list[str]:
-    """Return the snapshot file names that `names` lists, oldest first."""
+    """Select the snapshot files from a list of file names, and return them oldest first."""
     snapshots = (name for name in names if name.endswith(".snapshot"))
     return sorted(name for name in snapshots if name.removesuffix(".snapshot").isdecimal())

@@ -39,7 +39,7 @@ def read_log(disk: Files, *, trailing: int = 1024) -> LogContents:
 
     Args:
         disk: The directory with the files.
-        trailing: How many of the last entries that the snapshot covers also remain in the log. A
+        trailing: Number of recent entries to keep in the log although the snapshot covers them. A
             slow follower can use these entries to catch up without a snapshot.
 
     Raises:

@@ -23,8 +23,9 @@ Rules for extending the format:
 - any other change needs a new `FORMAT_VERSION`, or a new kind of record. Earlier releases reject
   such a log with `WalForeign` and leave it unchanged, so the later release can still open it.
 
-Source: the torn-tail rule is specific to this package. etcd's wal package also stores checksummed
-records in segment files, but in a different format. The checksum is CRC-32 (zlib).
+Source: the format and the detection of torn tails were designed for this package. etcd's wal
+package also stores checksummed records in segment files, but in a different format. The checksum is
+CRC-32 (zlib).
 """
 
 from __future__ import annotations
@@ -220,7 +221,7 @@ def encode_record(kind: int, body: bytes, number: int, durable: int, seed: int) 
 
 
 def decode_header(data: bytes, seed: int) -> Header | None:
-    """Return the header at the start of `data`, or None if there is no valid record.
+    """Return the header at the start of `data`, or None if the header is invalid.
 
     Args:
         data: At least `HEADER_BYTES` bytes.

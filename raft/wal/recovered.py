@@ -63,7 +63,7 @@ class Recovered:
             data: The snapshot's data; None only if there is no snapshot.
             applied: Index up to which the application's own state is durable; 0 if the application
                 has no durable state.
-            trailing: How many of the last entries that the snapshot covers also remain in the log.
+            trailing: Number of recent entries to keep in the log although the snapshot covers them.
                 A slow follower can use these entries to catch up without a snapshot.
 
         Raises:

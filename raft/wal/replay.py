@@ -25,8 +25,8 @@ class Replay:
         """Apply the body of a record.
 
         Raises:
-            ValueError: The record's entries leave a gap, or have a lower term than the preceding
-                entries.
+            ValueError: The record's entries would leave a gap in the log, or have a lower term than
+                the preceding entries.
         """
         self.hard_state = body.hard_state
         if body.truncate_from:

@@ -33,7 +33,7 @@ class WalStorage:
         disk: The directory with the files.
         log_id: 16 random bytes, for a new log; an existing log keeps its ID.
         segment_bytes: Size in bytes at which a segment file is full and a new segment is started.
-        trailing: How many of the last entries that the snapshot covers also remain in the log. A
+        trailing: Number of recent entries to keep in the log although the snapshot covers them. A
             slow follower can use these entries to catch up without a snapshot.
 
     Raises:
