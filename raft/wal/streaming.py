@@ -32,8 +32,8 @@ _LOCAL: Final = "local"
 class SnapshotFiles:
     """The snapshot files in one directory.
 
-    `write` and `read` may run on the application's thread while a storage writes on another thread,
-    if `disk` supports concurrent use, as `shoal.disk.Directory` does.
+    If `disk` is thread-safe, `write` and `read` may run on the application's thread while
+    `StreamingStorage.write` runs on another thread. `shoal.disk.Directory` supports this use.
 
     Args:
         disk: The directory for the snapshot files. No other storage may keep snapshots there.
@@ -201,8 +201,8 @@ class StreamingStorage:
     To enable streamed snapshots, pass this object's `stored` attribute to the server.
 
     Args:
-        log: The storage for everything except snapshot data, such as a `WalStorage`; it needs
-            `load` and `write`.
+        log: An object with the methods `load` and `write`, such as a `WalStorage`. This object
+            stores everything except snapshot data.
         disk: A directory for this server's snapshots only.
 
     Raises:

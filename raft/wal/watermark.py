@@ -1,4 +1,4 @@
-"""Watermarks, which store the number of the last durable log record outside the log's segments.
+"""Watermarks, which record in a separate file how much of the write-ahead log is durable.
 
 A log whose last segment was truncated, deleted or replaced by an older copy looks exactly like a
 log whose last write was torn by a crash. Only information in a separate file, the watermark file,

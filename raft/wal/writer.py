@@ -141,7 +141,7 @@ class WalWriter:
         return b"".join(records)
 
     def mark(self) -> bytes:
-        """Return a record that states how far the log is durable, and has no body.
+        """Return a record without a body, whose header has the number of the last durable record.
 
         Raises:
             ValueError: No segment was begun, or `synced` was not called after `begin_segment`.

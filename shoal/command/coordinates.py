@@ -55,8 +55,8 @@ def play(
     Args:
         options: The parsed command-line arguments.
         parser: The argument parser, which is used to report usage errors.
-        needs_picture: Whether the exit code is 1, instead of 0, if a plot was requested but
-            matplotlib is missing.
+        needs_picture: Whether to return exit code 1 when a plot is requested but matplotlib is
+            missing. If false, the exit code is 0 in that case.
     """
     if options.nodes < 2 or options.rounds < 1:
         parser.error("--nodes must be at least 2, and --rounds at least 1")

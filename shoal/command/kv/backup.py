@@ -9,10 +9,11 @@ advances the counters that `Create(sequence="counter")` uses, so that new sequen
 numbers than the imported keys. The import prints a warning if it cannot advance the revision or a
 counter.
 
-etcd uses leases for both sessions and TTLs, so an export from etcd includes each key that has a
-lease, with the lease's TTL as `ttl`. An import into etcd drops the keys' flags and advances no
-counters, because etcd has neither. The import does not advance etcd's revision to the Unix time
-either, because etcd's client API has no such operation.
+In etcd, a key that a session owns cannot be distinguished from a key with a TTL, because both keys
+have a lease. An export from etcd therefore includes each key that has a lease, with the lease's TTL
+as `ttl`. An import into etcd drops the keys' flags and advances no counters, because etcd has
+neither. The import does not advance etcd's revision to the Unix time either, because etcd's client
+API has no such operation.
 """
 
 from __future__ import annotations
