@@ -1,6 +1,6 @@
 """A base class for frequently created value objects, which have handwritten constructors.
 
-A handwritten constructor is five times faster when mypyc compiles it. mypyc cannot compile a
+Compilation with mypyc makes a handwritten constructor five times faster, but mypyc cannot compile a
 constructor that attrs generates. The package's other value classes use attrs.
 """
 

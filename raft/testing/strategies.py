@@ -11,8 +11,8 @@ To test a property of your own application:
         play(scenario, Cluster(seed=1, application=MyApplication))
 
 If you pass `config=Config(trailing_entries=0)` to `Cluster`, a server that lags behind a log
-compaction receives a snapshot. The test then also calls `restore` on an application that already
-has state.
+compaction receives a snapshot. The test then also covers a call of `restore` on an application that
+already has state.
 
 >>> from hypothesis import find
 >>> from raft.testing import Cluster
@@ -120,10 +120,11 @@ def proposals(payloads: SearchStrategy[bytes]) -> SearchStrategy[Step]:
 
 
 def calls(method: str, *args: SearchStrategy[Any], servers: int = SERVERS) -> SearchStrategy[Step]:
-    """Return a strategy for steps that call the input method `method` of a random server.
+    """Return a strategy for steps that call a method of a random server.
 
     Args:
-        method: The name of the input method. The `now` argument is added automatically.
+        method: The name of a method of the server's protocol object, such as "read" for
+            `Raft.read`. The method's `now` argument is added automatically.
         args: A strategy for each argument that precedes `now`.
         servers: The number of servers.
     """

@@ -22,7 +22,7 @@ identifies servers by number instead of by name. A candidate's vote for itself, 
 acknowledgement of its own entries, are traced as messages from the server to itself. Such a message
 is received when the vote or the entries are durable.
 
-TLC also rejects a correct run if it contains something that the specification excludes:
+TLC can reject even a correct run if the run contains something that the specification excludes:
 
 - duplicated messages, election priorities, demoted voters, or delayed outputs (`poll_delay`);
 - a vote request that is rejected only because the voter already knows the leader of that term;
@@ -31,8 +31,8 @@ TLC also rejects a correct run if it contains something that the specification e
   but the Raft paper does not require the commit index to be persisted. To accept such a run, change
   the specification's `Restart` to allow every `commitIndex` up to the durable commit index.
   `Restart` must also restore the configuration as of the chosen index;
-- a snapshot that is sent to a server. The specification never sends a snapshot to a server that has
-  committed entries. For any other server, the specification expects a response with the subtype
+- a snapshot that is sent to a server. In the specification, a server that has committed entries
+  ignores the snapshot. From any other server, the specification expects a response with the subtype
   "snapshot", but its `LoglineIsAppendEntriesResponse` matches no trace line with that subtype;
 - the last heartbeat to a removed member, which notifies the member of its removal.
 
@@ -141,7 +141,7 @@ class TlaTrace:
     # --- the cluster's hooks
 
     def _entered(self, name: str, method: str, args: tuple[Any, ...]) -> None:
-        """Trace an input of a server, with the state before the input."""
+        """Trace a received message or a completed write, before the server handles it."""
         self._ready()
         self._born(name)
         self._catch_up(name)
@@ -151,7 +151,7 @@ class TlaTrace:
             self._persisted(name, args[0])
 
     def _left(self, name: str, output: Any) -> None:
-        """Trace an output of a server, with the state after the output."""
+        """Trace a server's output if the specification has a matching event."""
         if self._unready is not None and self._unready[0] != name:
             self._ready()
         self._born(name)

@@ -34,7 +34,7 @@ class WalDamaged(RaftError):
 
 
 class WalCorrupted(WalDamaged):
-    """A segment lacks records that were durable.
+    """A segment is damaged or missing, so records that were durable cannot be read.
 
     Attributes:
         segment: Number of the segment.

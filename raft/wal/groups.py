@@ -3,12 +3,13 @@
 The shared log is an ordinary single-group storage, such as `WalStorage`. Each of its entries holds
 one record that belongs to one group. A record holds either a group's whole state (the group's
 "base"), one `Persist` of the group, or the group's deletion. Each group needs only its latest base
-and the records after it, so all records before the oldest of these bases are obsolete. The live
-data is the current state of all groups. When the shared log exceeds twice the size of the live data
-by more than half of `slack_bytes`, each write also appends new bases for the few groups whose bases
-are oldest. To let the shared log delete its oldest segments, this module writes an empty snapshot
-that covers the obsolete records. Because old bases are rewritten, an idle group never prevents the
-deletion of old segments.
+and the records after it, so all records before the oldest of these bases are obsolete.
+
+Let `live` be the total size of all groups' current states. When the records from the oldest base
+onward exceed `2 * live + slack_bytes / 2` bytes, each write also appends new bases for the few
+groups whose bases are oldest. To let the shared log delete its oldest segments, this module writes
+an empty snapshot that covers the obsolete records. Because old bases are rewritten, an idle group
+never prevents the deletion of old segments.
 
 Source: TiKV's raft-engine, on rewriting the live data of old segments.
 """
@@ -116,7 +117,8 @@ class GroupStorage:
             all groups. If given, snapshots are streamed to and from those files. If None, snapshots
             are stored in the shared log.
         slack_bytes: Number of bytes by which the shared log may exceed twice the total size of the
-            groups' current states.
+            groups' current states. Disk usage can be higher, because a `WalStorage` deletes only
+            whole segments.
 
     Raises:
         StoredInvalid: `log` was not written by a `GroupStorage` of this version.
@@ -277,9 +279,9 @@ class GroupStorage:
     def _rewrite(self, budget: int) -> list[bytes]:
         """Return new base (whole-state) records for the groups with the oldest base records.
 
-        A group is rewritten only if the shared log from its base record onward exceeds twice the
-        size of the live data by more than half of `slack_bytes`. Rewriting stops once the new
-        records total `budget` bytes.
+        A group is rewritten only if the shared log's records from that group's base onward exceed
+        `2 * live + slack_bytes / 2` bytes, where `live` is the total size of all groups' current
+        states. Rewriting stops once the new records total `budget` bytes.
         """
         records, end = [], self._position + budget
         while self._states and self._position < end:
@@ -292,7 +294,7 @@ class GroupStorage:
     def _release(self) -> list[Persist]:
         """Return a `Persist` that lets the shared log delete the records that no group needs.
 
-        The `Persist` holds a snapshot without data that covers all records before the oldest base
+        The `Persist` holds an empty snapshot, which covers all records before the oldest base
         (whole-state) record. The result is a list with that one `Persist`, or an empty list if the
         newly obsolete records total at most half of `slack_bytes`.
         """
