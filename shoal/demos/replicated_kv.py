@@ -145,7 +145,8 @@ class Load:
         unknown: The number of operations that have an unknown outcome.
         written_at: The `time.monotonic()` time at which the last write ended, with a response or
             with an unknown outcome.
-        longest_gap: The longest time in which no write ended, in seconds.
+        longest_gap: The longest interval between two consecutive values of `written_at`, in
+            seconds.
     """
 
     def __init__(self, node: shoal.Node) -> None:

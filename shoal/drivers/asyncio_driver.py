@@ -183,7 +183,8 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
     def _expire(self, at: float) -> None:
         """Call `handle_timeout` for the deadline `at`.
 
-        The event loop may wake slightly early, so the time that is passed is at least `at`.
+        If the event loop wakes slightly early, `handle_timeout` receives `at` instead of the
+        current time.
         """
         self._timer = self._armed_for = None
         self.machine.handle_timeout(max(at, self._loop.time()))

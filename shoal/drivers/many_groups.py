@@ -118,8 +118,8 @@ class Groups:
     def frames(self) -> dict[str, bytes]:
         """Return the pending messages as one encoded frame for each destination server.
 
-        Other outputs are passed to `on_output`. The frames include any messages that result from
-        those callbacks.
+        Other outputs are passed to `on_output`. If `on_output` passes an input to a group, for
+        example with `machine(group).persisted`, the frames also include the resulting messages.
         """
         outgoing: dict[str, list[tuple[str, Message]]] = {}
         while self._changed:

@@ -32,8 +32,8 @@ class Options:
         join: Seed addresses of an existing cluster (gossip pool) to join; empty for a new cluster.
         pool: The protocol of the pool to join: `serf`, or plain `memberlist`.
         key: The encryption key for all traffic; None disables encryption.
-        bind: The host and port that the first member binds to. The other members use the following
-            ports. With port 0, each member selects a free port.
+        bind: The host and port that the first member binds to. Each further member uses the next
+            higher port. With port 0, each member selects a free port.
         name: Members are called NAME-1, NAME-2, ...
         profile: The name of the gossip timing profile, such as "local"; a key of `PROFILES`.
         seed: The random seed for choosing the members that fail; None for an unpredictable choice.

@@ -1,4 +1,4 @@
-"""The part of Serf's protocol that a plain `Memberlist` needs to be a member of a Serf cluster.
+"""A subset of Serf's protocol that lets a plain `Memberlist` act as a member of a Serf cluster.
 
 Serf is built on top of memberlist. Serf puts tags in the node metadata, adds its state to every
 push/pull exchange, and broadcasts a *leave intent* message before a member leaves. Without the

@@ -35,8 +35,8 @@ class Timeline:
 
     Args:
         clock: Returns the seconds since the demonstration started.
-        audience: Returns the names of the running local members, to detect when a change has
-            reached all of them.
+        audience: Returns the names of the members that are running in this process. The timeline
+            uses these names to detect when a change has reached every member.
     """
 
     def __init__(self, clock: Callable[[], float], audience: Callable[[], Iterable[str]]) -> None:

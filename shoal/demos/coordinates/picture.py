@@ -34,8 +34,8 @@ def flattened(coordinates: list[Coordinate]) -> list[list[float]]:
 def typical(simulation: Simulation) -> int:
     """Return a typical node; the map draws a line from node 0 to this node as an example.
 
-    Take the half of the nodes that are farthest from node 0, and return the node with the median
-    estimation error among them.
+    The candidates are the 50% of nodes that are farthest from node 0. They are ranked by the error
+    of their estimated round-trip time to node 0, and the median candidate is returned.
     """
     coordinates, model = simulation.coordinates, simulation.model
     known = [i for i in range(1, model.size) if not isnan(model.truth(0, i))]
