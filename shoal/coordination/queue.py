@@ -2,7 +2,7 @@
 
 A job is a key under `NAME/jobs/`. A worker claims a job by writing a key under `NAME/claims/`. The
 worker's session owns that key, so a dead worker's job returns to the queue when the session
-expires. Idle workers form a wait queue, and only the first worker watches the jobs.
+expires. Idle workers wait in a separate queue, and only the worker at its head watches for jobs.
 """
 
 from __future__ import annotations
@@ -75,7 +75,11 @@ class JobClaim(Claim):
         return taken.branch
 
     def cleanup(self) -> Txn:
-        """Return the transaction that deletes a successful job or requeues a failed job."""
+        """Return the transaction that deletes this worker's keys.
+
+        If the worker has completed a job, the transaction also deletes the job. A job that was
+        claimed but not completed becomes available again.
+        """
         if not self._wanted:
             return super().cleanup()
         claim, leave = self._claims + self._wanted, Delete(self.key)

@@ -159,8 +159,9 @@ class Registration(PublicObject):
     def is_registered(self) -> bool:
         """Whether the key is currently registered for this process.
 
-        The property is false while the key is missing or belongs to another process. The property
-        is also false if the store has been unreachable for so long that the key may have expired.
+        The property becomes false when this process sees that the key is missing or belongs to
+        another process. The property is also false if the store has been unreachable for so long
+        that the key may have expired.
         """
         keeper = self._keepers.get(None)
         return keeper is not None and keeper.is_registered
@@ -197,7 +198,10 @@ class Registration(PublicObject):
             await self._store.run(keeper.stop(timeout))
 
     def _abandon(self) -> _Keeper | None:
-        """Delete the key in the background; any thread may call this."""
+        """End the registration without waiting; any thread may call this.
+
+        The key is deleted in the background. Return the `_Keeper` that was active, or None.
+        """
         if (keeper := self._keepers.pop(None, None)) is not None:
             keeper.stopped.set()
         return keeper

@@ -11,11 +11,11 @@ a user. The session may outlive a user, so each user's keys must be deleted expl
 `Session.release`.
 
 If all users of a session are still waiting to acquire a lock, the session is renewed half as often.
-Such a session holds no lock, so a late renewal is safe. When the TTL has passed on the client's
-clock, the client keeps trying to renew the session for another `WAITING_GRACE` seconds. A waiter
-keeps its position in the wait queue for as long as the session exists in the store. The clock of a
-Shoal store stops while the cluster has no leader. A session that has only waiters can therefore
-survive a Raft election that takes longer than the session's TTL.
+Such a session holds no lock, so a late renewal is safe. The client keeps trying to renew such a
+session for `WAITING_GRACE` seconds after the TTL has passed on the client's clock. A waiter keeps
+its position in the wait queue for as long as the session exists in the store. The clock of a Shoal
+store stops while the cluster has no leader. A session that has only waiters can therefore survive a
+Raft election that takes longer than the session's TTL.
 """
 
 from __future__ import annotations
@@ -275,8 +275,8 @@ class Session:
 
         Returns:
             The transaction's result. The result is None if the store acknowledged no attempt. The
-            result is also None if the transaction's condition failed on a retry, because an earlier
-            attempt may have deleted the key.
+            result is also None if the transaction's condition failed on a retry. That failure is
+            ambiguous, because an earlier attempt may have deleted the key.
         """
         self._is_retired |= is_in_doubt
         is_repeated = False

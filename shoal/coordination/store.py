@@ -61,7 +61,7 @@ class Position(NamedTuple):
 
 
 class Deletions(NamedTuple):
-    """The result of `DeletionLog.wait`: all keys that were deleted, up to revision `revision`."""
+    """The result of `DeletionLog.wait`: the deleted keys, and the last revision covered."""
 
     keys: Collection[str]
     revision: int
@@ -274,12 +274,12 @@ class Store(ABC):
 
 
 def one_key(key: str) -> Range:
-    """Return the selection of one key, for a watch."""
+    """Return a `Range` that selects only `key`, for use in a watch."""
     return Range(start=key, end=f"{key}\0")
 
 
 def under(prefix: str) -> Range:
-    """Return the selection of all keys with a prefix, for a watch."""
+    """Return a `Range` that selects all keys that start with `prefix`, for use in a watch."""
     return Range(start=prefix, end=prefix_end(prefix))
 
 

@@ -1,6 +1,7 @@
 """Operations and conditions for `Node.transact`.
 
-A `ttl` is in seconds. For example:
+The following transaction completes a task, provided that the caller still holds a lock. The `ttl`
+is in seconds.
 
     from shoal import txn
 
@@ -50,7 +51,7 @@ def delete(key: str, *, if_revision: int | None = None) -> Delete:
 
 
 def delete_all(prefix: str) -> DeleteRange:
-    """Delete the keys with a prefix, which must not be empty.
+    """Delete all keys that start with `prefix`. The prefix must not be empty.
 
     In this operation's result, the `count` attribute is the number of deleted keys.
     """
@@ -68,7 +69,7 @@ def get(key: str) -> Get:
 
 
 def get_all(prefix: str) -> Range:
-    """Read the keys with a prefix.
+    """Read all keys that start with `prefix`.
 
     In this operation's result, the `entries` attribute lists the keys' entries.
     """
@@ -96,7 +97,7 @@ def revision_is(key: str, revision: int) -> Check:
 
 
 def holding(hold: HoldState) -> Check:
-    """The condition that `hold` is still valid in the store.
+    """The condition that the caller still holds a lock, as checked by the store.
 
     `hold` is the object that a lock's `with` statement binds, as in `with lock as hold`.
 

@@ -1,4 +1,4 @@
-"""A cached mapping of the keys with a prefix.
+"""A view: a local, continuously updated copy of the keys that start with a given prefix.
 
 A background task watches the store and collects the undecoded entries. The thread that reads the
 view decodes the entries, so that the application's decoder never runs on the background I/O thread.
@@ -60,7 +60,7 @@ class Follower:
 
     @property
     def is_current(self) -> bool:
-        """Whether the entries include all acknowledged writes older than `STALE_AFTER` seconds."""
+        """Whether the entries are known to lag the store by less than `STALE_AFTER` seconds."""
         return not self.stopped.is_set and boot_time() - self._confirmed < STALE_AFTER
 
     def take_changes(self) -> tuple[dict[str, Entry | None], int]:
@@ -319,7 +319,7 @@ class View(Cache[_T], PublicObject):
 
         Raises:
             TimeoutError: The view's revision did not exceed `after` within `timeout` seconds.
-            NotRunning: The view's block has ended, or its node has stopped.
+            NotRunning: The view's `with` block has ended, or its node has stopped.
         """
         check_count("after", after, 0)
         async with asyncio.timeout(check_timeout(timeout)):
