@@ -69,7 +69,10 @@ class Refused(ShoalError):
 
 
 class NotRunning(ShoalError):
-    """The member or node has not been started, or has left the cluster."""
+    """The member or node has not been started, has stopped, or runs in the parent process.
+
+    A member or node stops when it leaves the cluster, or after a fatal error such as a failed disk.
+    """
 
 
 class NameTaken(NotRunning):

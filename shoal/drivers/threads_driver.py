@@ -85,8 +85,8 @@ class Stream:
 class Driver(Generic[_M]):
     """Owns the sockets and threads of one state machine.
 
-    Use `call` to pass an input to the state machine, `ask` to read its state, and `close` to stop
-    the driver.
+    Use `call` to invoke a method of the state machine that takes the current time. Use `ask` to
+    read the state machine's state, and `close` to stop the driver.
 
     Attributes:
         machine: The state machine, which runs on a dedicated thread (the owner thread). Other

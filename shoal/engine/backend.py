@@ -21,7 +21,8 @@ class Engine(Protocol):
     """The interface through which asyncio code runs calls on the I/O event loop (the engine).
 
     Attributes:
-        is_forked: Whether this process is a forked child. The engine runs only in the parent.
+        is_forked: Whether this engine was inherited from a parent process through `fork`. An
+            inherited engine does not run in the child.
     """
 
     is_forked: bool
@@ -44,7 +45,8 @@ class ThreadsEngine(Protocol):
     """The interface through which blocking code runs calls on the I/O event loop (the engine).
 
     Attributes:
-        is_forked: Whether this process is a forked child. The engine runs only in the parent.
+        is_forked: Whether this engine was inherited from a parent process through `fork`. An
+            inherited engine does not run in the child.
     """
 
     is_forked: bool

@@ -54,7 +54,7 @@ class DeadlineClock:
         return Limit(self, until)
 
     def call_later(self, seconds: float, function: Callable[[], None]) -> Timer:
-        """Schedule a call of `function` after `seconds`; pass the result to `forget` to cancel."""
+        """Schedule a call of `function` after `seconds`; return a timer that `forget` cancels."""
         alarm = Timer(self.time() + seconds, function)
         self.begin(alarm)
         return alarm

@@ -1,4 +1,4 @@
-"""In a forked child process, closes the file descriptors inherited from Shoal nodes.
+"""Releases Shoal's inherited sockets and directory locks in a forked child process.
 
 A child inherits all descriptors. If the child kept them open, a server's ports would stay bound and
 its directory would stay locked, even after the parent had exited.

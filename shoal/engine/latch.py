@@ -64,7 +64,7 @@ class Latch:
     async def interrupting(self) -> AsyncIterator[None]:
         """Return a context manager whose block is cancelled when the latch is set.
 
-        The cancellation raises no exception, and execution continues after the block.
+        The context manager suppresses that cancellation, so execution continues after the block.
         """
         limit, is_active = asyncio.timeout(None), True
 

@@ -34,7 +34,8 @@ class Selector(selectors.DefaultSelector):
             and the selector polls without blocking.
 
     Attributes:
-        is_waiting: Whether the loop is waiting or about to wait, and so must be woken.
+        is_waiting: Whether the loop is waiting for I/O, or is about to wait. If so, a thread that
+            queues a call must also wake the loop.
         is_back: Whether the loop has finished waiting and is reacquiring the lock.
     """
 
@@ -75,7 +76,8 @@ class ThreadEngine:
         answered: The callback queues (`Mailbox`) of callers that have undelivered results. The
             engine wakes the event loops of these callers before it next waits for I/O.
         is_over: Whether the engine has stopped accepting calls.
-        is_forked: Whether this process is a forked child. The engine runs only in the parent.
+        is_forked: Whether this engine was inherited from a parent process through `fork`. An
+            inherited engine does not run in the child.
     """
 
     def __init__(self) -> None:
@@ -131,10 +133,11 @@ class ThreadEngine:
         return result
 
     async def call(self, begin: Callable[..., Pending[_T]], *arguments: Any) -> _T:
-        """Call `begin` on the engine, and return the result of the operation that it starts.
+        """Start an operation on the engine, wait for the operation, and return its result.
 
-        No task is created on the engine. If the caller is cancelled, the operation is cancelled
-        too.
+        The engine calls `begin(*arguments)`, which must return the operation as a future-like
+        object. No task is created on the engine. If the caller is cancelled, the operation is
+        cancelled too.
         """
         caller = own_mailbox()
         if caller.loop is self._loop:
