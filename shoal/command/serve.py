@@ -278,7 +278,7 @@ def places(node: NodeCore) -> str:
 
 
 def status(node: NodeCore, expect: int) -> str:
-    """Return the status line: either that the store is ready, or what the server waits for."""
+    """Return a line that reports that the store is ready, or explains why it is not."""
     machine = node.machine
     assert machine.store is not None
     raft = machine.store.raft

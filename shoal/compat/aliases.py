@@ -1,7 +1,7 @@
 """The table of moved modules, and the import hook that resolves their old names.
 
-The hook is the last entry of `sys.meta_path`, so Python consults it only for a module that has no
-file. Type checkers and the documentation see only the current names.
+The hook is the last entry of `sys.meta_path`, so Python consults it only for a module that no other
+finder has found. Type checkers and the documentation see only the current names.
 """
 
 from __future__ import annotations
@@ -77,8 +77,9 @@ class AliasImporter:
     def exec_module(self, module: ModuleType) -> None:
         """Load the current code for a module that was imported under its old name.
 
-        If the module was renamed, the renamed module replaces `module` in `sys.modules`. If the
-        module was split, the public names of the modules that replaced it are copied into `module`.
+        If `MODULES` maps the old name to a string, the module with that name replaces `module` in
+        `sys.modules`. If `MODULES` maps the old name to a tuple, the public names of the listed
+        modules are copied into `module`.
         """
         target = MODULES.get(module.__name__, ())
         if isinstance(target, str):

@@ -117,7 +117,7 @@ class Resource:
         return Acquisition(self, owner, is_block=is_block)
 
     def add(self, acquisition: Acquisition) -> None:
-        """Record a granted acquisition as one of this object's active holds."""
+        """Add a granted acquisition to this object's active acquisitions."""
         if self._is_exclusive:  # discard this owner's earlier holds that were lost
             for each in tuple(self._holds):
                 if each.owner == acquisition.owner and not each.is_block and not each.is_held:
@@ -126,22 +126,22 @@ class Resource:
         self._last = acquisition
 
     def _candidates(self, owner: Hashable) -> list[Acquisition]:
-        """Return the owner's holds, newest first, and then the other holds, oldest first."""
+        """Return the owner's acquisitions, newest first, and then the others, oldest first."""
         holds = tuple(self._holds)
         own = [each for each in reversed(holds) if each.owner == owner]
         return own + [each for each in holds if each.owner != owner]
 
     def current(self, owner: Hashable) -> Acquisition | None:
-        """Return the hold that `is_held` and `fencing` describe for the task or thread `owner`.
+        """Return the acquisition that `Lock.is_held` and `Lock.fencing` describe for `owner`.
 
-        The result is the newest hold of `owner`. If `owner` has no hold, the result is the oldest
-        hold of any other owner. If all holds were released, the result is the most recently granted
-        hold.
+        `owner` is a task or a thread. The result is the newest acquisition of `owner`. If `owner`
+        has none, the result is the oldest acquisition of any other owner. If all acquisitions were
+        released, the result is the most recently granted one.
         """
         return next(iter(self._candidates(owner)), self._last)
 
     def remove(self, owner: Hashable, *, is_block: bool) -> Acquisition:
-        """Remove and return the hold that a task or a thread is releasing."""
+        """Remove and return the acquisition that a task or a thread is releasing."""
         for each in self._candidates(owner):
             if each.is_block == is_block and self._holds.pop(each, False):
                 return each
@@ -176,10 +176,10 @@ class Acquisition:
 
     @property
     def is_held(self) -> bool:
-        """Whether the hold is currently valid.
+        """Whether this acquisition is currently valid.
 
-        A valid hold has been granted and has not ended, and all of its sessions are known to be
-        alive.
+        A valid acquisition has been granted and has not ended, and all of its sessions are known to
+        be alive.
         """
         claim = self.claim
         if claim is None or self.ended.is_set or self._abandoned.is_set:
@@ -188,12 +188,15 @@ class Acquisition:
 
     @property
     def fencing(self) -> int:
-        """The fencing token; 0 if the hold was lost and has not been released yet."""
+        """The fencing token, or 0 before the resource is acquired.
+
+        If the resource is lost, the value is 0 until this acquisition is released.
+        """
         claim = self.claim
         return claim.fencing if claim is not None and (self._is_released or self.is_held) else 0
 
     async def acquire(self, timeout: float | None) -> bool:
-        """Wait for the hold; return True if it is granted, or False after `timeout` seconds."""
+        """Acquire the resource; return True on success, or False after `timeout` seconds."""
         resource, limit = self.resource, Deadline(timeout)
 
         def on_wait(claim: Claim) -> None:
@@ -217,8 +220,8 @@ class Acquisition:
     async def _contend(self, on_wait: Callable[[Claim], None] | None) -> bool | None:
         """Make one attempt to acquire the resource, by entering its wait queue with a new key.
 
-        Return whether the hold was granted. Return None if the key or its session was lost, so that
-        the caller must retry.
+        Return whether the resource was acquired. Return None if the key or its session was lost, so
+        that the caller must retry.
         """
         store = self.resource.store
         session = await store.sessions.borrow(self.resource.ttl)
@@ -264,9 +267,9 @@ class Acquisition:
         self._end(reason)
 
     def _end(self, loss: str | None = None) -> None:
-        """End the hold, and start a background task that deletes the hold's keys from the store.
+        """End this acquisition, and delete its keys in the background if its session is alive.
 
-        The hold is recorded as lost if one of the hold's sessions is not alive, or if `loss` is
+        The acquisition is recorded as lost if one of its sessions is not alive, or if `loss` is
         given.
         """
         claim = self.claim
@@ -281,16 +284,16 @@ class Acquisition:
         self._start_cleanup(claim)
 
     def abandon(self) -> None:
-        """Release the hold in the background.
+        """Release the resource in the background.
 
-        If the hold has not been granted yet, the hold is released as soon as it is granted.
+        If the resource has not been acquired yet, it is released as soon as it is acquired.
 
         Any thread may call this method.
         """
         self._abandoned.set()
 
     async def release(self, timeout: float, *, has_succeeded: bool = False) -> None:
-        """Release the hold, and wait up to `timeout` seconds for the store's acknowledgement."""
+        """Release the resource, and wait up to `timeout` seconds for the store's response."""
         if self.claim is None:
             return
         self.claim.has_succeeded = has_succeeded and self.is_held
@@ -308,16 +311,16 @@ class Acquisition:
             LOGGER.warning(text, self.resource.store.name, self.resource.label)
 
     def release_stopped(self) -> None:
-        """Mark the hold as released without contacting the store, because the node has stopped."""
+        """Record the release without contacting the store, because the node has stopped."""
         self._is_released = True
         self.loss = self.loss or "the node has stopped"
 
     def error(self) -> LockLost:
-        """Return the error for a lost hold."""
+        """Return the `LockLost` error that reports why the resource was lost."""
         return LockLost(f"{self.resource.label}: {self.loss}")
 
     async def wait_lost(self, timeout: float | None) -> bool:
-        """Wait until the hold ends or `timeout` expires; return whether the hold was lost."""
+        """Wait up to `timeout` seconds for this acquisition to end; return whether it was lost."""
         try:
             async with asyncio.timeout(timeout):
                 await self.ended.wait()

@@ -189,7 +189,8 @@ class CoordinationAPI(KeyValueAPI):
         The counter is stored as a decimal number. A missing key is treated as 0.
 
         Raises:
-            ValueError: The key's value is not an integer, or the sum needs more than 64 bits.
+            ValueError: The key's value is not an integer, or the sum does not fit in a signed
+                64-bit integer.
             OutcomeUnknown: The counter may or may not have been incremented.
         """
         if type(by) is not int:

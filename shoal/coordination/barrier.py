@@ -189,7 +189,7 @@ class Barrier(PublicObject):
 
 
 async def sweep_barriers(store: Store) -> None:
-    """Delete the leftover gate (the `passed` key) of each barrier whose last party has died.
+    """Delete the leftover `passed` key of each barrier whose last party has died.
 
     The store must support hidden keys, which are keys that begin with a NUL character.
     """
