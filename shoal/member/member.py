@@ -59,9 +59,9 @@ class Member(PublicObject):
         directory: The directory in which the member saves its peers' addresses, so that it can
             rejoin the cluster after a restart.
         profile: The name of a timing preset, or a `memberlist.Config`. The presets are `lan`, `wan`
-            and `local` (all members on one host).
-        limits: The limits on events and queries. By default, Serf's limits apply. The default query
-            timeout is proportional to the gossip interval of `profile`. So is the default time that
+            and `local`. Use `local` if all members run on one host.
+        limits: The limits on events and queries. By default, Serf's limits apply. Two defaults are
+            proportional to the gossip interval of `profile`: the query timeout, and the time that
             `leave` waits for its announcement to spread.
 
     Raises:
@@ -125,7 +125,8 @@ class Member(PublicObject):
         Raises:
             CannotStart: The address or the directory cannot be used, or the tags are too large.
             NotRunning: The member stopped during startup, because another member has the same name
-                (`NameTaken`), or because this member is a store server and its disk failed.
+                (`NameTaken`), or because this member is a server of the replicated store and its
+                disk failed.
         """
         own_loop()  # fail before the I/O thread is started
         if self._engine is None:
@@ -257,7 +258,9 @@ class Member(PublicObject):
         return self.inspect(lambda _: self._core.nearest(count))
 
     def distance(self, name: str | Peer) -> float:
-        """Return the estimated round-trip time to a member in seconds; `inf` without an estimate.
+        """Return the estimated round-trip time to a member, in seconds.
+
+        The result is `inf` if no estimate is available.
 
         Args:
             name: The member's name, or its `Peer` record.
@@ -289,8 +292,8 @@ class Member(PublicObject):
         The new tags also apply if you stop this object and start it again.
 
         Raises:
-            Refused: The encoded tags exceed 512 bytes. On a store server, the reserved tag `shoal`
-                counts towards this limit.
+            Refused: The encoded tags exceed 512 bytes. On a server of the replicated store, the
+                reserved tag `shoal` counts towards this limit.
         """
         await self._run(self._core.set_tags(tags))
 
@@ -300,7 +303,7 @@ class Member(PublicObject):
         The member keeps its member list, and its event streams stay open.
 
         Serf and Consul agents reject a new address for a live member. If the cluster includes such
-        agents, leave and start a new member instead.
+        agents, call `leave` instead of this method, and then start a new member.
 
         Args:
             advertise: `IP` or `IP:PORT`, not a host name; None for the host's current address.
@@ -318,7 +321,7 @@ class Member(PublicObject):
         Args:
             name: The event's name.
             payload: The event's data. The encoded event (name, payload and a small header) may have
-                at most 512 bytes, unless `limits` sets another size.
+                at most 512 bytes, unless the constructor's `limits` sets another size.
             coalesce: Whether a newer event with the same name may replace this event before
                 delivery. A receiver coalesces events only if its `limits` set both
                 `user_coalesce_period` and `user_quiescent_period`.
@@ -332,8 +335,8 @@ class Member(PublicObject):
         """Respond to a query that `events` delivered. A member can respond to a query only once.
 
         Raises:
-            Refused: The query has expired, this member has already responded, or a different member
-                received the query. Also raised if the response is too large.
+            Refused: The query has expired, this member has already responded, or the response is
+                too large. Also raised if `query` came from the `events` of another `Member` object.
         """
         await self._run(self._core.respond(query, payload))
 
@@ -363,7 +366,7 @@ class Member(PublicObject):
         Args:
             name: The query's name.
             payload: The query's data. The encoded query (name, payload, filters and a header) may
-                have at most 1024 bytes, unless `limits` sets another size.
+                have at most 1024 bytes, unless the constructor's `limits` sets another size.
             nodes: Query only the members with these names; None for all members.
             tags: Maps tag names to regular expressions (RE2 syntax). Only members whose tag values
                 match all of the expressions are queried. An expression may match any part of the

@@ -15,7 +15,7 @@ _STATES = ("alive", "suspect", "failed", "leaving", "left")
 
 
 def member_metrics(machine: SerfAgent) -> Iterator[Family]:
-    """Yield metrics for the member's view of its cluster, and its counters since startup.
+    """Yield gauges of the member's current state, and counters of its activity since startup.
 
     The running time is linear in the number of members.
     """

@@ -73,9 +73,11 @@ def due(
 
     A member that is alone contacts all seeds. In a larger cluster, only a few randomly chosen
     members contact the seeds in each interval, because a thousand concurrent joins would flood a
-    seed. The chosen members skip any seed that is the IP address of a known member, even a failed
-    one, because another cluster may now use a failed member's address. Instead of joining through
-    such an address, `SerfAgent` sends a probe that names the failed member.
+    seed.
+
+    The chosen members skip any seed that is the IP address of a known member. The addresses of
+    failed members are skipped too, because another cluster may now use them. To reconnect to a
+    failed member, `SerfAgent` instead sends a probe that contains the member's name.
 
     Args:
         seeds: All seeds.
