@@ -161,9 +161,9 @@ class Claim(Ticket):
             exclusive tickets.
 
     Attributes:
-        fencing: The fencing token, which is valid once the hold is granted.
-        held: The entry of the key whose loss ends the hold, as seen during the acquisition. The key
-            is the ticket, unless a subclass uses another key.
+        fencing: The fencing token, which is valid once the resource has been acquired.
+        held: The entry of the held key, as read during the acquisition. The held key is the ticket,
+            unless a subclass uses another key. Losing the held key means losing the resource.
         has_succeeded: Whether the holder finished its work without an error.
         holder: The name of the client that held the lock when this contender arrived, if known.
     """
@@ -347,7 +347,7 @@ class Claim(Ticket):
                 entry, revision = found.entry, found.revision
 
     def proof(self) -> Check:
-        """Return a transaction condition that is true only while this hold exists in the store.
+        """Return a transaction condition that is true only while this contender holds the resource.
 
         The condition is false by the time the next contender can acquire the resource.
         """

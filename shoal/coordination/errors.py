@@ -49,8 +49,8 @@ class Conflict(StoreRefused):
 class ResponseTooLarge(ShoalError):
     """The request was executed, but its response is too large to return.
 
-    Both writes to the store and method calls on a replicated object can raise this error. Do not
-    retry the request.
+    A write to the store or a method call on a replicated object can raise this error. Do not retry
+    the request.
     """
 
 

@@ -11,9 +11,9 @@ the key in a single write.
 If the holder knows the next exclusive waiter, the transaction that releases the lock can also lock
 the key for that waiter. With this handoff, passing on the lock takes one write instead of two.
 
-Only one session can lock a key. The holders of a shared lock therefore lock the key with a common
-session, called the group session. Every holder renews the group session. The last holder to leave
-unlocks the key.
+Only one session at a time can lock a key. The holders of a shared lock therefore lock the key with
+a common session, called the group session. Every holder renews the group session. The last holder
+to leave unlocks the key.
 
 A key that was created only for locking is deleted when the lock is released, unless a client has
 since written a value to the key. If the holder dies, `sweep_lock_keys` deletes such a key. The
@@ -94,7 +94,7 @@ class _KeyLock(Claim):
         self._locker = session.id  # the session that locks the key
 
     def proof(self) -> Check:
-        """Return a transaction condition that is true only while this hold exists in the store.
+        """Return a transaction condition that is true only while this contender holds the lock.
 
         The condition is false by the time the next contender can acquire the resource.
         """
@@ -104,7 +104,7 @@ class _KeyLock(Claim):
         return entry.lock_session == self._locker
 
     async def _tend(self, entry: Entry) -> float | None:
-        """Renew the TTL of the locked key, so that the key does not expire during the hold."""
+        """Renew the TTL of the locked key, so that the key does not expire before the release."""
         if entry.ttl is None:
             return None
         await self.store.write(Touch((self._name,)))
@@ -152,7 +152,7 @@ class ExclusiveKeyLock(_KeyLock):
         self._handoffs = 0
 
     def _is_stored(self) -> tuple[Check, Check]:
-        """Return conditions that require an unlocked key that was not created only for locking."""
+        """Return conditions that are true if the key is unlocked and has no `LOCK_ONLY` flag."""
         return Check(self._name, "lock", "=", ""), Check(self._name, "flags", "!=", LOCK_ONLY)
 
     def _try_unseen(self) -> tuple[Operation, ...]:
@@ -184,7 +184,7 @@ class ExclusiveKeyLock(_KeyLock):
         return Put(self.key, _FIRST), Txn((is_unchanged,), take)
 
     async def _enqueue(self) -> tuple[Entry, Sequence[Entry]]:
-        """Enter the wait queue; if the queue is empty, lock the key in the same transaction.
+        """Enter the wait queue; if the queue is empty, try to lock the key in the same transaction.
 
         The transaction's branch for a free lock contains no reads, because every server would have
         to execute those reads when it applies the transaction.
@@ -341,7 +341,7 @@ class SharedKeyLock(_KeyLock):
         self._group, self._locker = group, group.id
 
     async def _join(self, holder: str) -> Result:
-        """Acquire the shared lock by joining the session `holder`, which has locked the key."""
+        """Try to acquire the shared lock by joining `holder`, the session that locked the key."""
         group = self.store.sessions.create(_group_ttl(holder))
         group.id = holder
         await group.renew()
@@ -349,7 +349,7 @@ class SharedKeyLock(_KeyLock):
         return await self._enter(self._is_locked())
 
     async def _lead(self, entry: Entry | None) -> Result:
-        """Become the first holder of the shared lock, by locking the key with a new session.
+        """Try to become the first holder of the shared lock, by locking the key with a new session.
 
         Later holders join the new session (the group session).
         """
@@ -398,10 +398,10 @@ class SharedKeyLock(_KeyLock):
 async def sweep_lock_keys(store: Store) -> bool:
     """Delete the keys that were created only for locking and whose lock holders have died.
 
-    Return True if every such key still has contenders in its wait queue, so that there was nothing
-    to delete. Otherwise return False, so that the caller sweeps again later. Another sweep may be
-    needed because this function skips keys that are still locked, for example by a version 0.1
-    client.
+    Return True if there was nothing to delete, because every key that was created only for locking
+    still has contenders in its wait queue. Otherwise return False, so that the caller sweeps again
+    later. Another sweep may be needed because this function skips keys that are still locked, for
+    example by a version 0.1 client.
     """
     markers, _ = await store.select(Range(_CREATED), stale=True)
     if not markers:

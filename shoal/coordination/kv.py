@@ -52,7 +52,8 @@ class KeyValueAPI:
         Args:
             key: The key.
             stale: Read from a single replica, which may be out of date. If this node is a server,
-                the node reads its own replica. Only with `etcd://` does the read need a leader.
+                the node reads its own replica. A stale read needs no leader, unless the client is
+                connected to etcd.
         """
         return expect(await self._backend.read(Get(key), stale=stale), GetOk).entry
 
@@ -69,9 +70,9 @@ class KeyValueAPI:
         Args:
             key: The key.
             value: The new value.
-            if_revision: Write only if the key's `mod_revision` equals this value. 0 requires that
-                the key does not exist. At most one of several writes with the same condition
-                succeeds.
+            if_revision: Write only if the key's `mod_revision` equals this value. Pass 0 to write
+                only if the key does not exist. At most one of several writes with the same
+                condition succeeds.
             ttl: Seconds after which the key is deleted unless it is written again.
 
         Raises:
@@ -137,7 +138,7 @@ class KeyValueAPI:
         """Run operations atomically: either all of them are applied, or none is.
 
         Args:
-            operations: Operations from `shoal.txn`, or commands of `kvstore`.
+            operations: Operations from `shoal.txn`, or `kvstore.Operation` commands.
             when: Conditions from `shoal.txn`. `operations` run only if every condition is true.
             otherwise: The operations to run if a condition fails.
 
@@ -179,7 +180,7 @@ class KeyValueAPI:
 
         Unless `after` is given, the iterator first yields an event for each existing key, in the
         order of the keys' `mod_revision`. Every later change is delivered once and in order, even
-        if servers fail.
+        if servers fail. If a change can no longer be delivered, the iterator raises `WatchLost`.
         """
         return Watch(self._backend, under(check_text("prefix", prefix)), after)
 

@@ -32,8 +32,8 @@ class HoldState(PublicObject):
     def fencing(self) -> int:
         """The fencing token, which is greater for each later holder.
 
-        The value is 0 while the hold is lost and not yet released. If there is only one holder at a
-        time, the protected resource should reject any token below the highest token that it has
+        The value is 0 while the hold is lost and not yet released. A resource that is protected by
+        an exclusive lock should reject any token below the highest token that the resource has
         seen.
         """
         return self._acquisition.fencing
@@ -83,7 +83,7 @@ class _Block:
 
 
 class Acquirable(PublicObject, Generic[_Handle]):
-    """A reusable context manager; each `async with` block has its own hold."""
+    """A reusable context manager; each `async with` block acquires the resource separately."""
 
     def __init__(self, resource: Resource, handle: Callable[[Acquisition], _Handle]) -> None:
         self._resource = resource
@@ -143,8 +143,9 @@ class Acquirable(PublicObject, Generic[_Handle]):
 class Lock(Acquirable[Hold]):
     """A distributed lock: see `Node.lock`. It is reusable, and tasks may share it.
 
-    `is_held`, `fencing`, `wait_lost` and `release` refer to the caller's own hold. If the caller
-    has no hold, they refer to the oldest unreleased hold that was acquired through this object.
+    A hold is one acquisition of the lock. `is_held`, `fencing`, `wait_lost` and `release` refer to
+    the calling task's own hold. If the caller has no hold, they refer to the oldest unreleased hold
+    that was acquired through this object.
     """
 
     def __init__(self, store: Any, name: str, ttl: float, value: bytes | None) -> None:
