@@ -36,10 +36,10 @@ T = TypeVar("T")
 
 
 class FrontendNode(NodeCore):
-    """The Shoal node of an etcd or ZooKeeper server: runs gossip and Raft, and has a replica.
+    """The Shoal node that runs gossip and Raft for an etcd or ZooKeeper server.
 
     Attributes:
-        copy: The local replica, which may be out of date.
+        copy: The local replica of the server's data, which may be out of date.
         on_change: Called after the replica has applied a batch of log entries, and before the node
             sends the responses for those entries.
         on_failure: Called when the node has stopped unexpectedly, for example after a disk error.
@@ -108,8 +108,9 @@ class FrontendNode(NodeCore):
     async def can_remove(self, raft_id: str) -> bool:
         """Return whether a quorum of voters would be reachable after the removal of `raft_id`.
 
-        Any server can run this check. The other voters are probed during the call, because gossip
-        needs several seconds to detect a failure.
+        The result is always true if `raft_id` is not a voter. Any server can run this check. The
+        other voters are probed during the call, because gossip needs several seconds to detect a
+        failure.
         """
         voters, servers = self.raft.configuration.voters, self.machine.servers
         if raft_id not in voters:
@@ -155,7 +156,8 @@ class FrontendNode(NodeCore):
     def begin_read(self, request: bytes, read: Decode[T]) -> Awaitable[T]:
         """Start a linearizable read.
 
-        `read` is called with the response or an error, and computes the result of the awaitable.
+        `read` is called with the response or an error. The returned awaitable has the result of
+        that call.
         """
         return self.local_client.read(request, read)
 

@@ -1,8 +1,7 @@
 """Runs a server, and restarts the server if it fails because its disk is full.
 
-A restart closes the client connections, in addition to replacing the server's Shoal node. The new
-node has a new replica, so the watches that clients registered on the old replica would never fire
-again if the connections stayed open.
+A restart replaces the server's Shoal node and its replica, so the watches that clients registered
+on the old replica can never fire again. The restart therefore also closes the client connections.
 """
 
 from __future__ import annotations

@@ -22,7 +22,8 @@ from shoal.net.sockets import tcp_listener
 class FrontendServer(ABC):
     """Base class of a server, used with `async with`.
 
-    A subclass starts its components and adds their cleanup callbacks to `_stack`.
+    A subclass implements `_start`, and adds a cleanup callback to `_stack` for everything that it
+    starts.
 
     Args:
         faults: The faults to inject between the server and its clients in tests. None disables

@@ -92,7 +92,7 @@ def run_server(make: Make, name: str) -> Iterator[RunningServer]:
     Args:
         make: A function that creates the server, given its data directory, its client address and
             the `Faults` for its client connections.
-        name: The name of the server's thread and temporary directory.
+        name: The name of the server's thread; also part of the temporary directory's name.
     """
     memory = _MEMORY if _MEMORY.is_dir() else None
     with (

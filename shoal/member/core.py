@@ -1,8 +1,8 @@
 """`MemberCore`: a cluster member that runs entirely on the event loop that starts it.
 
 Applications use `shoal.Member`. `MemberCore` owns the snapshot file and the asyncio driver. The
-driver performs the network I/O. `SerfAgent`, the state machine that the driver runs, makes all
-decisions about the cluster.
+driver performs the network I/O. `SerfAgent`, the state machine that the driver runs, implements the
+gossip protocols.
 """
 
 from __future__ import annotations
@@ -224,7 +224,7 @@ class MemberCore(Running):
         return super()._running()
 
     def _call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
-        """Call a method of the state machine, and convert its errors to `Refused`."""
+        """Call a method of the state machine, and convert gossip protocol errors to `Refused`."""
         try:
             return super()._call(method, *args, **options)
         except (MemberlistError, SerfEventsError) as error:
@@ -418,9 +418,9 @@ class MemberCore(Running):
         Args:
             name: The event's name.
             payload: The event's data. The encoded event (name, payload and a small header) may have
-                at most 512 bytes, unless `limits` sets another size.
+                at most 512 bytes, unless `Member(limits=...)` sets another size.
             coalesce: Whether a newer event with the same name may replace this event before
-                delivery. A receiver coalesces events only if its `limits` set
+                delivery. A receiver coalesces events only if its `Member(limits=...)` sets
                 `user_coalesce_period`.
 
         Raises:
@@ -472,7 +472,7 @@ class MemberCore(Running):
         Args:
             name: The query's name.
             payload: The query's data. The encoded query (name, payload, filters and a header) may
-                have at most 1024 bytes, unless `limits` sets another size.
+                have at most 1024 bytes, unless `Member(limits=...)` sets another size.
             nodes: Query only the members with these names; None for all members.
             tags: A regular expression (RE2 syntax) for each tag name. Only members whose tag values
                 match all of the expressions are queried. An expression may match any part of the
@@ -495,8 +495,8 @@ class MemberCore(Running):
         """Respond to a query that `events` delivered. A member can respond to a query only once.
 
         Raises:
-            Refused: The query has expired, this member has already responded, or a different member
-                received the query. Also raised if the response is too large.
+            Refused: The query has expired, this member has already responded, or `query` came from
+                another member's event stream. Also raised if the response is too large.
         """
         if not isinstance(query, QueryReceived):
             raise TypeError(f"query must be a QueryReceived from `events()`, not {query!r}")
