@@ -14,8 +14,8 @@ from memberlist import Address
 def reachable(bound: Address, advertised: Address | None, towards: Iterable[str] = ()) -> Address:
     """Return the address to advertise: `advertised` if it is given, and `bound` otherwise.
 
-    If the selected address is a wildcard such as `0.0.0.0`, replace its host with an IP address of
-    this host, which `own_host` chooses.
+    If the selected address is a wildcard such as `0.0.0.0`, replace the wildcard with the local IP
+    address that `own_host` chooses.
 
     Args:
         bound: The listening address.
@@ -101,7 +101,7 @@ def _source(family: int, to: tuple[str, int], *options: tuple[int, int, bytes]) 
 
 
 def _of_interfaces(family: int) -> Iterator[str]:
-    """Yield the address of each network interface.
+    """Yield the address of each network interface, or "" if the lookup fails for an interface.
 
     Each address is the source address that the kernel selects for multicast on that interface.
     """

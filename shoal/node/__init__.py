@@ -4,10 +4,10 @@
 |---|---|
 | `node` | `Node`, the public class, which passes calls to the background thread |
 | `core` | `NodeCore`, which runs on that thread and owns the sockets and files |
-| `client` | finding the leader, retries and sessions |
+| `client` | leader discovery, retries and sessions |
 | `server` | the listener, peer connections and the log writer |
-| `cluster` | sans-I/O: bootstrap, autopilot and clone detection |
-| `state` | sans-I/O: Raft with the store, snapshots and expiry |
+| `cluster` | sans-I/O: bootstrap, autopilot and detection of copied data directories |
+| `state` | sans-I/O: Raft with the store, snapshots, and the expiry of keys and sessions |
 | `objects` | replicated objects: an application's classes, replicated through the store's log |
 | `wire` | framing, messages and TLS |
 | `recovery` | restoring a cluster that has lost its quorum |

@@ -88,8 +88,8 @@ class Node(Member, CoordinationAPI):
         replicated: The classes of the replicated objects that this server runs, by object name.
 
     Attributes:
-        replica: The class of the replicated state on a server. A subclass of `Node` may override
-            it.
+        replica: The `Replica` subclass that holds a server's copy of the replicated state. A
+            subclass of `Node` may override this attribute.
     """
 
     replica: type[Replica] = ObjectReplica
@@ -141,7 +141,9 @@ class Node(Member, CoordinationAPI):
 
     @property
     def machine(self) -> NodeMachine:
-        """The node's `NodeMachine`, for reading gossip and Raft state directly; see `inspect`.
+        """The node's `NodeMachine`, for reading gossip and Raft state directly.
+
+        The state machine runs on the background thread, so use `inspect` for a consistent read.
 
         Raises:
             NotRunning: The node was not started, or has stopped.
@@ -152,9 +154,8 @@ class Node(Member, CoordinationAPI):
         """Return the cluster's status: its `leader`, `voters`, `learners` and `has_quorum`.
 
         Args:
-            timeout: Seconds to wait for a quorum. With or without a quorum, the method then
-                requests a server's status, and waits up to `timeout` seconds again for the
-                response.
+            timeout: The timeout in seconds for each of two steps: checking for a quorum, and then
+                requesting a server's status. The call can therefore take twice this time.
         """
         return await self._run(self._backend.status(check_request_timeout(timeout)))
 

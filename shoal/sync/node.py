@@ -107,7 +107,9 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
 
     @property
     def machine(self) -> NodeMachine:
-        """The node's `NodeMachine`, for reading gossip and Raft state directly; see `inspect`.
+        """The node's `NodeMachine`, for reading gossip and Raft state directly.
+
+        The state machine runs on the background thread, so use `inspect` for a consistent read.
 
         Raises:
             RuntimeError: The node was not started, or the application has stopped it.
@@ -128,8 +130,7 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         """Return the cluster's status: its `leader`, `voters`, `learners` and `has_quorum`.
 
         Args:
-            timeout: Seconds to wait for a quorum. With or without a quorum, the method then
-                requests a server's status, and waits up to `timeout` seconds again for the
-                response.
+            timeout: The timeout in seconds for each of two steps: checking for a quorum, and then
+                requesting a server's status. The call can therefore take twice this time.
         """
         return self._run(self._original.status(timeout=timeout))

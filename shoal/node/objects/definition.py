@@ -94,7 +94,8 @@ class Method:
     """A method decorated with `writes` or `reads`, and the codecs of its arguments and result.
 
     Raises:
-        TypeError: An annotation is missing or not supported.
+        TypeError: An annotation is missing or not supported, or the method has `*args`, `**kwargs`
+            or a positional-only parameter.
     """
 
     def __init__(self, name: str, function: Callable[..., Any]) -> None:
