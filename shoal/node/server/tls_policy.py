@@ -28,8 +28,8 @@ class TlsPolicy:
     """The encryption policy for the connections of one node.
 
     Args:
-        certificates: The certificates. None if the cluster has neither a key nor certificates, in
-            which case anyone may connect.
+        certificates: The node's TLS certificates. None if the cluster has neither a gossip
+            encryption key nor certificates, in which case anyone may connect.
         machine: The node's state machine, which tracks the members.
         mark: The name of a gossip tag that all members with TLS support have. If `mark` is not
             empty and gossip is encrypted, plaintext is accepted from live members without that tag,
@@ -54,7 +54,11 @@ class TlsPolicy:
 
     @property
     def is_sealed(self) -> bool:
-        """Whether plaintext between servers is disabled. Once true, the value stays true."""
+        """Whether the plaintext fallback for servers without TLS support is disabled.
+
+        On a node with certificates, the value becomes true if gossip is not encrypted, or once all
+        voters in the node's own Raft configuration support TLS. The value then stays true.
+        """
         if not self._is_sealed and self._certificates is not None:
             store, servers = self._machine.store, self._machine.servers
             voters = () if store is None else store.raft.configuration.voters

@@ -54,7 +54,7 @@ class RequestKind(IntEnum):
     WATCH = 6
     """A long poll for the changes after a cursor; see `encode_watch`."""
     RELAY = 7
-    """A request that the application on the server handles, instead of the store.
+    """A request that the server passes to its application, and not to the store.
 
     The Consul agent uses this kind for logins, keyring operations and requests for other
     datacenters. A server whose application has no handler rejects the request.
@@ -170,7 +170,9 @@ def encode_reply(number: int, answer: Answer) -> bytes:
 
 
 def decode_part(body: bytes) -> tuple[int, bytes] | None:
-    """Return the request number and one part of a long response; None for other frames.
+    """Return the request number and the data of a frame that holds part of a long response.
+
+    Return None for any other frame, and also for the last part, which `decode_reply` decodes.
 
     >>> decode_part(encode_reply(7, Done(b"." * (PART_BYTES + 1)))[4 : 4 + 9 + PART_BYTES])[0]
     7

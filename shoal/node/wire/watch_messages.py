@@ -3,9 +3,9 @@
     wait     a blocking query, as in Consul: a read that returns once its result may have changed
     watch    every change to a key range after a position in the history, in order
 
-A server keeps no state between requests. Each request contains its starting position and gets one
-response with the changes since then, so a watch can continue at any server that still has those
-changes.
+A server does not remember a watch between requests. Each request contains its starting position and
+gets one response with the next changes. A watch can therefore continue at any server that still has
+those changes.
 """
 
 from __future__ import annotations
@@ -61,8 +61,8 @@ def encode_wait(index: int, timeout: float | None, command: bytes) -> bytes:
     Args:
         index: The `index` of an earlier result. The server waits for a change after that index.
         timeout: Seconds after which the server responds even if nothing has changed. If `timeout`
-            is None, the request waits for a lock. When the lock is free, the server responds to the
-            request that has waited longest at that server.
+            is None and `command` is a `Get`, the request waits until the key is not locked. The
+            server then responds to the request that has waited longest at that server.
         command: The encoded read.
 
     >>> decode_wait(encode_wait(7, 2.5, b"get a"))
