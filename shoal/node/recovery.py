@@ -1,9 +1,9 @@
 """Recovers a store from one data directory after a majority of the servers is permanently lost.
 
 The server of that directory becomes the only voter, and its whole log is treated as committed. The
-cluster gets a new ID. A lost server that returns still has the old cluster ID, so servers of the
-old cluster cannot participate in the recovered cluster. New revisions are higher than all revisions
-of the lost cluster; see `shoal.node.server.skipping`.
+cluster gets a new ID. If a lost server comes back, it still has the old cluster ID, and therefore
+cannot participate in the recovered cluster. New revisions are higher than all revisions of the lost
+cluster; see `shoal.node.server.skipping`.
 """
 
 from __future__ import annotations

@@ -103,7 +103,7 @@ def _hashable(value: Any) -> Any:
 def _rebuild(kind: type[Exception], arguments: list[Any], attributes: dict[str, Any]) -> Exception:
     """Create an exception without calling its `__init__`.
 
-    The parameters of `__init__` may differ from the values in the exception's `args`.
+    `__init__` is skipped because it may not accept the values in the exception's `args`.
     """
     error = kind.__new__(kind, *arguments)
     object.__setattr__(error, "args", tuple(arguments))

@@ -89,7 +89,7 @@ class Caller:
 
 
 class StaleReplicated(Generic[_T]):
-    """Reads a replicated object from a single replica, which may lack the latest commands."""
+    """Reads a replicated object from a single replica, which may lack the latest writes."""
 
     def __init__(self, caller: Caller) -> None:
         self._caller = caller
@@ -97,7 +97,7 @@ class StaleReplicated(Generic[_T]):
     async def call(
         self, method: Callable[Concatenate[_T, _P], _R], /, *args: _P.args, **kwargs: _P.kwargs
     ) -> _R:
-        """Call a `@shoal.reads` method like `Replicated.call`, but without requiring a quorum."""
+        """Call a `@shoal.reads` method. Unlike `Replicated.call`, this call needs no quorum."""
         caller = self._caller
         found, request = caller.encode(method, args, kwargs, stale=True)
         result: _R = caller.decode(found, await caller.send(found, request, stale=True))
@@ -140,8 +140,8 @@ class Replicated(Generic[_T]):
                 discarded the result before the call was retried.
             NoAnswer: The cluster did not serve the call within the node's timeout; nothing was
                 changed.
-            OutcomeUnknown: The command was sent, but no result arrived. The command may have run or
-                may still run.
+            OutcomeUnknown: A call of a `@shoal.writes` method was sent, but no result arrived. The
+                method may have run or may still run.
         """
         caller = self._caller
         found, request = caller.encode(method, args, kwargs, stale=False)

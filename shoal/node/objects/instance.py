@@ -1,7 +1,7 @@
 """One server's copy of one replicated object.
 
-The methods of the application's class run on the object's dedicated thread, and commands run in log
-order.
+The methods of the application's class run on the object's dedicated thread. Commands, which are
+calls of `@shoal.writes` methods, run in log order.
 
 If the server's code lacks the class, a method or a migration that the object needs, the copy stops
 executing entries. The copy retains its state and all later entries (the backlog), and includes both
@@ -88,7 +88,7 @@ class Instance:
         digest: The tuple (log index, schema, checksum) from the last divergence check, in which the
             servers compare their copies. None if no check has run since this copy was created or
             restored from a snapshot.
-        check_duration: The time in seconds that computing the last checksum took.
+        check_duration: The duration of the last checksum computation, in seconds.
         diverged_at: The log index at which a check first found that this copy differs from the
             leader's copy; 0 if no difference was found or the copies agree again.
         snapshot_problem: Why a snapshot or checksum last failed. A successful snapshot resets this

@@ -1,8 +1,8 @@
 """Records which replicated objects and methods each server supports.
 
-Each server publishes a manifest, which lists its objects and their method signatures, under an
-internal key of the store. The manifests are replicated, so a leader also knows the methods of a
-voter that is down. A version 0.1 server publishes no manifest.
+Each server that has replicated objects publishes a manifest under an internal key of the store. The
+manifest lists the server's objects and their method signatures. The manifests are replicated, so a
+leader also knows the methods of a voter that is down. A version 0.1 server publishes no manifest.
 """
 
 from __future__ import annotations

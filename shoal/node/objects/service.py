@@ -135,7 +135,7 @@ class ObjectService:
     # --- threads
 
     def flush(self) -> None:
-        """Pass the queued tasks to the objects' threads."""
+        """Pass the functions that `ObjectReplica.schedule` has queued to the objects' threads."""
         replica = self._replica
         if self._is_closed or not replica.instances:
             return

@@ -83,8 +83,8 @@ class _Shape:
     Attributes:
         container: The container class, such as `dict` or `list`; None if values of the type are
             encoded in one piece.
-        batch: The type as which one batch is decoded; the annotation itself if `container` is None.
-        item: The type of the container's items.
+        batch: The target type for decoding one batch; the annotation itself if `container` is None.
+        item: The type of the container's elements, or of its values if the container is a mapping.
         keys: The type `set[K]`. `K` is the key type if the container is a mapping, and `Any`
             otherwise.
     """
