@@ -1,4 +1,4 @@
-"""Validates the constructor arguments that both members and remote clients accept."""
+"""Validates encryption keys, counts and request timeouts that are passed to the public API."""
 
 from __future__ import annotations
 

@@ -141,7 +141,7 @@ def typed(value: object, kind: type[_T], name: str = "") -> _T:
 
 
 def merge(into: dict[str, Any], given: Mapping[str, Any]) -> None:
-    """Merge the settings `given` into the earlier settings `into`.
+    """Update the dictionary `into` with the settings in `given`.
 
     Tuples are concatenated, dictionaries are merged, and any other value replaces the earlier
     value.

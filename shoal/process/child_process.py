@@ -85,7 +85,10 @@ def end_group(group: int, reap: Callable[[], object] = lambda: None) -> None:
 
 @contextmanager
 def _signals_passed_on(group: int) -> Iterator[None]:
-    """Forward the signals in `_STOPPING` and `_PASSED` to the command's process group."""
+    """Forward the signals in `_STOPPING` and `_PASSED` to the command's process group.
+
+    A signal in `_STOPPING` is followed by SIGKILL unless the block exits within `GRACE` seconds.
+    """
     loop = asyncio.get_running_loop()
     added: list[int] = []
 

@@ -1,4 +1,4 @@
-"""Runs a coroutine as a command, cancels the coroutine on signals, and reports slow steps."""
+"""Runs a command's main coroutine, cancels it on signals, and reports slow operations."""
 
 from __future__ import annotations
 

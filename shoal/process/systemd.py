@@ -8,7 +8,7 @@ from contextlib import suppress
 
 
 def notify(state: str) -> None:
-    """Send a state notification to systemd, which waits for one if the unit has `Type=notify`."""
+    """Send a notification such as "READY=1" to systemd, if `NOTIFY_SOCKET` is set."""
     place = os.environ.get("NOTIFY_SOCKET", "")
     if place:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sending, suppress(OSError):

@@ -76,7 +76,7 @@ def width(text: str) -> int:
 
 
 def table(heads: Sequence[str], rows: Sequence[Sequence[object]], room: int | None = None) -> str:
-    """Return a table with column headings, with numbers aligned to the right.
+    """Return a table with column headings; columns that contain only numbers are right-aligned.
 
     If the table is wider than `room` terminal columns, it is transposed. If the transposed table
     would also be too wide, the widest columns of the original table are wrapped instead.

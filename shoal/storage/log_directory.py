@@ -4,8 +4,10 @@ This module locks the directory, and implements the operations of `raft.wal.File
 decides which files are written, synced and deleted, and is tested on a simulated disk that loses
 unsynced data. All calls block, so run them in a separate thread.
 
+The directory contains these files:
+
     00000001.wal ...                  segments of the log
-    00000000000000000042.snapshot     snapshot data, named after the number of its log record
+    00000000000000000042.snapshot     data of the snapshot that WAL record 42 refers to
     watermark                         records how much of the log is known to be durable
     lock                              held while a process uses the directory
 """
@@ -224,7 +226,7 @@ class _Open:
         self._syncs = 0
 
     def append(self, data: SnapshotData) -> None:
-        """Append all of `data`, first preallocating more space if the file is synced often."""
+        """Append all of `data`; after `SYNCS_BEFORE_ROOM` syncs, also preallocate space."""
         left = memoryview(data)
         end = self._end + left.nbytes
         if end > self._room_end and self._syncs >= SYNCS_BEFORE_ROOM:
