@@ -1,9 +1,9 @@
 """An inbound connection from a server or a client, with its resource limits.
 
-A new connection must complete the handshake within `HANDSHAKE_TIMEOUT` seconds. If the server uses
-TLS, a peer needs the cluster's encryption key or a trusted certificate to complete the handshake,
-unless `TlsPolicy` allows that peer to connect in plaintext. `ConnectionLimiter` enforces the limits
-that apply across connections.
+A new connection must complete the handshake within `HANDSHAKE_TIMEOUT` seconds. A peer that
+connects with TLS needs the cluster's encryption key or a trusted certificate. `TlsPolicy` decides
+whether a peer may connect in plaintext instead. `ConnectionLimiter` enforces the limits that apply
+across connections.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Host(Protocol):
         """Schedule the sending of a connection's responses."""
 
     def admit(self, greeting: Hello) -> bool:
-        """Return whether to accept Raft messages from the server whose handshake is `greeting`."""
+        """Return whether to accept Raft messages from a server, given its handshake frame."""
 
     def receive(self, server: str, body: bytes) -> None:
         """Process the encoded Raft message `body` from the server with the ID `server`."""
@@ -60,7 +60,10 @@ class Host(Protocol):
         """Return an error response if a request is denied; None if the request is allowed."""
 
     def cover(self, kind: int, answer: Answer) -> Answer:
-        """Return the response for a remote client. A blocking query's result may be left out."""
+        """Return the response to send to a remote client, which is normally `answer` itself.
+
+        The server may omit the result from the response to a blocking query.
+        """
 
     def submit(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
         """Start a request, and return a request number that can be passed to `forget`.
@@ -108,7 +111,7 @@ class InboundConnection(FramedConnection):
         return is_client and not self._requests and not self._parser.waiting
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Wait for the handshake (called by asyncio)."""
+        """Register the connection, and start the handshake timeout (called by asyncio)."""
         super().connection_made(transport)
         self._server.connected(self)
         self._close_in(HANDSHAKE_TIMEOUT)

@@ -72,8 +72,8 @@ class LockQueues:
         Args:
             look: The command that reads the lock's key.
             index: The store index of the response in which the client saw that the lock was held.
-                The client waits for a change after that index.
-            actor: The identity for access control.
+                A new queue waits for a change after that index; an existing queue ignores `index`.
+            actor: The accessor ID of the client's ACL token, or None for the anonymous token.
             reply: Called with the key's state when the client is notified.
 
         Raises:

@@ -1,8 +1,8 @@
 """Writes a server's log on a dedicated thread, with one fsync for all pending writes.
 
-`LogWriter` never writes on the event loop, because a stalled disk would block all members and nodes
-of the process. A server that is the only node in its process can use `InlineLogWriter`, which does
-write on the event loop.
+`LogWriter` never writes on the event loop, because a stalled disk would then block every `Member`
+and `Node` in the process. A server that is the only node in its process can use `InlineLogWriter`,
+which does write on the event loop.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ class Timings:
     """The latency and traffic measurements of one server; times are in seconds.
 
     Args:
-        clock: Returns the current time. Any thread may call the function.
+        clock: Returns the current time. The function must be safe to call from any thread.
 
     Attributes:
         syncs: Time to make entries durable on the local disk.

@@ -61,8 +61,9 @@ class StoreServer:
         machine: The node's state machine.
         disk: The directory of the log.
         memory: The file that stores the server's `BootstrapState`, such as its cluster ID.
-        pump: Handles the outputs of `machine`'s gossip protocols, and sets the driver's timer.
-        wake_by: A function that makes the driver call `machine.handle_timeout` no later than the
+        pump: A function that handles the outputs of `machine`'s gossip protocols, and schedules the
+            next call of `machine.handle_timeout`.
+        wake_by: A function that ensures that `machine.handle_timeout` is called no later than the
             given time.
         logger: The logger for the store's events.
         on_failure: Called with the error if a write to the disk fails.
@@ -210,7 +211,10 @@ class StoreServer:
         return self._store.replica.query(data)
 
     def _status(self) -> ClusterStatus:
-        """Return this server's view of the cluster, except `has_quorum`, which the client sets."""
+        """Return this server's view of the cluster.
+
+        The `has_quorum` field is always False here; the client fills in the real value.
+        """
         raft, servers = self._store.raft, self._machine.servers
 
         def name(server: str) -> str:
@@ -388,7 +392,7 @@ class StoreServer:
         self._peers.servers_changed()
 
     def admit(self, greeting: Hello) -> bool:
-        """Return whether to accept Raft messages from the server whose handshake is `greeting`."""
+        """Return whether to accept Raft messages from a server, given its handshake frame."""
         self._machine.connected(greeting.id, self._loop.time())
         admitted = self._machine.admit(greeting.id, greeting.cluster, self._loop.time())
         self._schedule_member()

@@ -2,11 +2,14 @@
 
 The lost cluster is the cluster as it was before `shoal store recover`, including the servers whose
 data is gone. Revisions, fencing tokens, zxids and the generated IDs of sessions and leases derive
-from the log index or the store's index. Advancing these indexes requires applying the log. A `Node`
-and Shoal's etcd, Consul and ZooKeeper servers each apply the log differently. `shoal store recover`
-cannot determine which kind of server owns a directory, so the command writes a marker file and
-leaves this work to the server. At the next start, the server applies its whole log, advances the
-store to a much higher index, and replaces the log with a snapshot at that index.
+from the log index or the store's index. The recovered cluster must therefore continue from a much
+higher index.
+
+To skip to that index, the log is replaced with a snapshot. Building the snapshot requires applying
+the log, which a `Node` and Shoal's etcd, Consul and ZooKeeper servers each do differently.
+`shoal store recover` cannot determine which kind of server owns a directory, so the command only
+writes a marker file. At its next start, the server finds the marker file, applies its whole log,
+and writes the snapshot at the higher index.
 """
 
 from __future__ import annotations

@@ -7,6 +7,8 @@ with an empty log. Like any server with a new disk, the server then rejoins as a
 not vote until it has caught up. In a smaller cluster, the server does not start. The damaged files
 are kept in either case.
 
+The server's data directory can contain the following directories:
+
     store/             the log and the bootstrap state
     store.new/         a replacement that is being written
     store.damaged-1/   a damaged directory that was replaced
