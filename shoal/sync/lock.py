@@ -114,10 +114,10 @@ class Lock(Acquirable[Hold]):
 
     @property
     def fencing(self) -> int:
-        """The fencing token of the current hold, or of the last hold after its release.
+        """The fencing token of the current acquisition of the lock.
 
-        The value is 0 if the lock was never acquired. The value is also 0 from the time a hold is
-        lost until that hold is released.
+        After a release, the value is the token of the last acquisition. The value is 0 if the lock
+        was never acquired. The value is also 0 from the time the lock is lost until it is released.
         """
         acquisition = self._resource.current(threading.get_ident())
         return 0 if acquisition is None else acquisition.fencing
@@ -154,9 +154,9 @@ class Lock(Acquirable[Hold]):
             raise acquisition.error()
 
     def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait until the hold is lost, and return True.
+        """Wait until the acquired lock is lost, and return True.
 
-        Return False if the hold is released or `timeout` expires first.
+        Return False if the lock is released or `timeout` expires first.
 
         Raises:
             RuntimeError: The lock was never acquired.

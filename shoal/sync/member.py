@@ -144,8 +144,8 @@ class MemberMethods(BlockingWrapper[_Original]):
         The new tags also apply if you stop this object and start it again.
 
         Raises:
-            Refused: The encoded tags exceed 512 bytes. On a store server, the reserved tag `shoal`
-                counts towards this limit.
+            Refused: The encoded tags exceed 512 bytes. On a server of the replicated store, the
+                reserved tag `shoal` counts towards this limit.
         """
         self._run(self._original.set_tags(tags))
 
@@ -155,7 +155,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         The member keeps its member list, and its event streams stay open.
 
         Serf and Consul agents reject a new address for a live member. If the cluster includes such
-        agents, leave and start a new member instead.
+        agents, call `leave` instead of this method, and then start a new member.
 
         Args:
             advertise: `IP` or `IP:PORT`, not a host name; None for the host's current address.
@@ -187,8 +187,8 @@ class MemberMethods(BlockingWrapper[_Original]):
         """Respond to a query that `events` delivered. A member can respond to a query only once.
 
         Raises:
-            Refused: The query has expired, this member has already responded, or a different member
-                received the query. Also raised if the response is too large.
+            Refused: The query has expired, this member has already responded, or the response is
+                too large. Also raised if `query` came from the `events` of another `Member` object.
         """
         self._run(self._original.respond(query, payload))
 
@@ -196,7 +196,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         """Return an iterator over future events; see `shoal.member.streams.Events`.
 
         If this member leaves or is closed while a thread is waiting for the next event, the
-        iteration ends normally. A read that starts after `leave` or `close` has returned raises
+        iteration ends normally. Once `leave` or `close` has returned, any new read raises
         `RuntimeError`. The iterator raises `NameTaken` if this member loses a name conflict with
         another member.
 
@@ -270,9 +270,9 @@ class Member(MemberMethods[member.Member]):
         directory: The directory in which the member saves its peers' addresses, so that it can
             rejoin the cluster after a restart.
         profile: The name of a timing preset, or a `memberlist.Config`. The presets are `lan`, `wan`
-            and `local` (all members on one host).
-        limits: The limits on events and queries. By default, Serf's limits apply. The default query
-            timeout is proportional to the gossip interval of `profile`. So is the default time that
+            and `local`. Use `local` if all members run on one host.
+        limits: The limits on events and queries. By default, Serf's limits apply. Two defaults are
+            proportional to the gossip interval of `profile`: the query timeout, and the time that
             `leave` waits for its announcement to spread.
 
     Raises:

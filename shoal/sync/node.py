@@ -58,8 +58,8 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
             `key`. Pass an `ssl.SSLContext`, or a tuple with the paths of three PEM files: the
             certificate authority, this node's certificate and its private key. The files are
             reloaded when they change.
-        advertise_store_port: The port at which other nodes reach the store, if it is not
-            `store_port`, for example behind NAT; 0 to advertise `store_port`.
+        advertise_store_port: The port at which other nodes reach this server's store; 0 advertises
+            `store_port`. Set this argument if the two ports differ, for example behind NAT.
         replicated: The classes of the replicated objects that this server runs, by object name.
     """
 

@@ -28,7 +28,8 @@ class StoreMethods(BlockingWrapper[_Original]):
         Args:
             key: The key.
             stale: Read from a single replica, which may be out of date. If this node is a server,
-                the node reads its own replica. Only with `etcd://` does the read need a leader.
+                the node reads its own replica. A stale read from a Shoal store works without a
+                leader, but a stale read from etcd does not.
         """
         return self._run(self._original.get(key, stale=stale))
 
@@ -196,7 +197,7 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         The lock is reusable, and threads may share it, but it is not reentrant. If the lock is
         lost, the `with` block is not interrupted. Instead, `is_held` becomes false, and exiting the
-        block raises `LockLost`.
+        block raises `LockLost` unless the block has raised another exception.
 
         On an etcd store, the key with the lock's name is not locked. Instead, each contender writes
         its own key under `NAME/`, and that key stores `value`.
@@ -207,6 +208,7 @@ class StoreMethods(BlockingWrapper[_Original]):
                 waits up to another `ttl / 4` seconds before it grants the lock again.
             value: The locked key's value while the lock is held. By default, an existing key keeps
                 its value. If the lock has to create the key, the default value is this node's name.
+                On etcd, the default value is empty. A shared lock does not accept a value.
             timeout: Seconds to wait on entering a `with` block before `LockTimeout` is raised; 0
                 for a single attempt.
             shared: Whether to acquire a shared (read) lock, which several clients can hold
@@ -298,7 +300,8 @@ class StoreMethods(BlockingWrapper[_Original]):
         The counter is stored as a decimal number. A missing key is treated as 0.
 
         Raises:
-            ValueError: The key's value is not an integer, or the sum needs more than 64 bits.
+            ValueError: The key's value is not an integer, or the sum does not fit in a signed
+                64-bit integer.
             OutcomeUnknown: The counter may or may not have been incremented.
         """
         return self._run(self._original.increment(key, by))
