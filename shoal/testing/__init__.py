@@ -8,7 +8,7 @@ manual is docs/how-to/testing.md.
 |---|---|
 | cluster.py, checks.py, holders.py | `Cluster` and its checks |
 | strategies.py | Hypothesis strategies that generate faults and calls to your functions |
-| runner/ | seeds, shrinking, pytest and unittest, reports |
+| runner/ | running the seeds, shrinking and reporting failures, pytest and unittest support |
 | sim/ | hosts, processes, the event loop, sockets, disks and faults |
 | patches/ | replacements for the standard library inside a simulation |
 """

@@ -153,8 +153,7 @@ class Checks:
 
         Args:
             pattern: Matches a line that shows progress, such as `"does job"`.
-            timeout: The virtual seconds after the end of the last fault within which the line must
-                be printed.
+            timeout: Virtual seconds to wait for the line, counted from the end of the last fault.
             every_host: Require such a line from every host, not only from one.
         """
         world = self._world
@@ -250,8 +249,8 @@ class Checks:
             await cluster.call(Read("stock"), shop.read_stock())
 
         Args:
-            request: A description of the operation that the linearizability model accepts, such as
-                `Read("stock")`; see `kvstore.testing`.
+            request: A description of the operation, such as `Read("stock")`. The model that you
+                pass to `check_linearizable` must accept this description; see `kvstore.testing`.
             work: An awaitable that performs the operation and returns the operation's result. If
                 `work` raises, the operation may or may not have taken effect.
         """
@@ -333,7 +332,7 @@ class _Found(list[Any]):
         self._pattern, self._lines = pattern, lines
 
     def values(self) -> list[str]:
-        """Search all lines printed so far again, and return the value of each match."""
+        """Repeat the search on all lines printed so far, and return the value of each match."""
         return _found(self._pattern, self._lines)
 
 

@@ -61,7 +61,7 @@ class NoFaultsWarning(UserWarning):
 
 
 def refuse(what: str, loop: Any = None, *, where: str = "") -> NoReturn:
-    """Raise `CannotSimulate` with advice, and fail the test even if the program catches it.
+    """Raise `CannotSimulate`, and fail the test even if the program catches the exception.
 
     Args:
         what: The feature that cannot be simulated: a key of `_ADVICE`.

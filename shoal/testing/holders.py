@@ -1,4 +1,4 @@
-"""Determines from the programs' output when each simulated process holds a lock or resource."""
+"""Uses the programs' output to determine when each simulated process holds a lock or resource."""
 
 from __future__ import annotations
 

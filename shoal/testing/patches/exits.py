@@ -68,7 +68,7 @@ def deliver(host: Host, number: int) -> bool:
 async def _handle(
     process: Process, number: int, callback: Callable[[], object], *, in_thread: bool
 ) -> None:
-    """Run a signal handler, and re-raise any exception of the handler in the main thread."""
+    """Run a signal handler. If the handler raises, re-raise the exception in the main thread."""
     try:
         await SimulatedThread(callback).run() if in_thread else callback()
     except (Exception, SystemExit, KeyboardInterrupt) as error:  # noqa: BLE001

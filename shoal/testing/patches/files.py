@@ -93,7 +93,7 @@ def _locate(path: Any, *, listing: bool = False) -> Path | None:
 
 
 def _opening(path: Any, flags: int, open_file: Callable[[], Any]) -> Any:
-    """Open a file; if the file is opened for writing, report it to the host's `Disk`."""
+    """Open a file; notify the host's `Disk` if a file on that disk is opened for writing."""
     if not flags & _WRITING and _is_killed():
         return open_file()
     found, host = _locate(path), _host()

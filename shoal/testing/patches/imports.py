@@ -251,7 +251,7 @@ class Modules:
         return value
 
     def patch(self) -> None:
-        """Apply the test's patches to the running process's module copies."""
+        """Apply the test's patches (mocks) to the running process's copies of the modules."""
         for name, module in self._test.modules.items():
             for owner, key, value in patches(module, self._test_module):
                 copy = import_module(name)
