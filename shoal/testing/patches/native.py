@@ -1,4 +1,7 @@
-"""Guards for libraries that open sockets in C, where the simulator cannot replace the sockets."""
+"""Makes grpcio and pyzmq raise `CannotSimulate` in a simulation.
+
+These libraries open sockets in C, where the simulator cannot replace the sockets.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +44,7 @@ _METHODS: Final = {
 
 
 def guards(modules: Iterable[str]) -> Iterator[Change]:
-    """Yield patches that make the networking methods in `modules` raise `CannotSimulate`."""
+    """Yield the patches for each grpcio or pyzmq module whose name is in `modules`."""
     for module in filter(_METHODS.__contains__, modules):
         what, methods = _METHODS[module]
         for method in methods:

@@ -1,8 +1,8 @@
 """The `socket` and `select` modules inside a simulation.
 
 `socket.socket()` returns a `SimulatedSocket`, which has no real descriptor and therefore cannot
-reach a real address. asyncio and libraries that use blocking TCP or UDP sockets run unchanged. Unix
-sockets and `ssl.SSLSocket` are not simulated.
+reach a real address. asyncio runs unchanged, and so do libraries that use blocking TCP or UDP
+sockets from the `socket` module. Unix sockets and `ssl.SSLSocket` are not simulated.
 """
 
 from __future__ import annotations
@@ -44,10 +44,11 @@ _REUSE_PORT: Final = (socket.SOL_SOCKET, getattr(socket, "SO_REUSEPORT", None))
 
 
 def _part() -> Part | None:
-    """Return the `Part` of a simulated process that is running; None outside a simulation.
+    """Return the `Part` to which the calling code belongs; None outside a simulation.
 
-    A `Part` is either the application or Shoal's I/O thread. Unlike `HERE.get()`, this function
-    also works in an empty `contextvars` context.
+    A simulated process has two `Part`s: the application and Shoal's I/O thread. The context
+    variable `HERE` normally holds the `Part`, but this function also works in an empty
+    `contextvars` context.
     """
     if Running.world is None:
         return None

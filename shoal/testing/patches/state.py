@@ -31,7 +31,7 @@ class Running:
 
 
 def is_simulated() -> bool:
-    """Return whether the running code belongs to a simulated process or to the test."""
+    """Return whether the caller is inside a simulation, which includes the test function itself."""
     return HERE.get() is not None
 
 

@@ -20,8 +20,8 @@ Listener = Callable[[Part, str, bool], None]
 def speaker() -> Part | None:
     """Return the caller's `Part` if the caller's output must be captured, and None otherwise.
 
-    Output is captured for the application code of a simulated process. Return None in the test, on
-    Shoal's I/O thread, and outside a simulation.
+    A simulated process has two `Part`s: the application and Shoal's I/O thread. Output is captured
+    for the application. Return None in the test, on Shoal's I/O thread, and outside a simulation.
     """
     here = HERE.get()
     if here is None or here.process.is_test or here is here.process.engine:
@@ -61,7 +61,7 @@ class Stream:
         return self._there().buffer if speaker() is None else _Buffer(self)
 
     def write(self, text: str) -> int:
-        """Write text; an incomplete line is buffered."""
+        """Write text; a simulated program's output is buffered until the line is complete."""
         here = speaker()
         if here is None:
             return int(self._there().write(text))

@@ -30,7 +30,7 @@ _INIT: Final = threading.Thread.__init__
 
 
 class Lock:
-    """A `threading.Lock` that a host's threads wait for in virtual time."""
+    """A `threading.Lock` that waits in virtual time."""
 
     def __new__(cls) -> Any:
         """Return a simulated lock inside a simulation, and a real `threading.Lock` outside."""

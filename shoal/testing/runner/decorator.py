@@ -121,9 +121,10 @@ def faults(
 
 
 def _repeated_seed() -> tuple[int, list[int] | None] | None:
-    """Parse `SHOAL_SEED` into a seed and the indexes of the planned faults to inject.
+    """Parse `SHOAL_SEED` into a seed and the indexes of the faults to inject.
 
-    The indexes are None if the variable contains only a seed. Return None if the variable is unset.
+    The indexes refer to the list of faults that the seed generates. The indexes are None if the
+    variable contains only a seed. Return None if the variable is unset.
     """
     text = os.environ.get(SEED, "").strip()
     if not text:
@@ -172,10 +173,11 @@ def play(
         test: The test.
         seed: The seed for all random choices.
         names: The names of the hosts.
-        kept: The indexes of the planned faults to inject; None injects all planned faults.
+        kept: Which of the seed's generated faults to inject, by index; None injects them all.
         picture: A pair of a path and a virtual time. If the test fails, an HTML page that replays
             the seconds around that time is written to the path.
-        planned: The faults to inject instead of the faults that the seed generates.
+        planned: The faults to inject instead of the faults that the seed generates. If this
+            argument is given, `kept` and `without` are ignored.
         without: The kinds of faults to leave out.
 
     Raises:
@@ -271,8 +273,8 @@ class _Runner:
         """Run the test with one seed, and return the run's statistics, such as the fault counts.
 
         If the test fails, raise the test's exception with the failure report attached as a note.
-        Before that, shrink the set of faults, unless `kept` specifies the faults or the exception
-        is `CannotSimulate`.
+        Before raising, search for a smaller set of faults that reproduces the failure. Skip that
+        search if `kept` lists the faults to inject, or if the exception is `CannotSimulate`.
         """
         __tracebackhide__ = True
         try:
@@ -328,7 +330,7 @@ class _Runner:
         return failed, numbers
 
     def _fails(self, seed: int, failed: Failed, numbers: Sequence[int]) -> Failed | None:
-        """Run `seed`, injecting only the planned faults whose indexes are in `numbers`.
+        """Run `seed`, injecting only those of its faults whose indexes are in `numbers`.
 
         Return the failure if its error has the same type as the error of `failed`, otherwise None.
         """

@@ -1,4 +1,8 @@
-"""Restores a test's fixtures before each seed, because the test runner creates them only once."""
+"""Restores the in-memory contents of a test's fixtures before each seed.
+
+The test runner creates the fixtures only once for all seeds. `FixtureSnapshot` lists the types that
+are restored.
+"""
 
 from __future__ import annotations
 
@@ -100,7 +104,7 @@ def _slots(thing: object) -> list[str]:
 
 
 def _is_users(thing: object) -> bool:
-    """Return whether an object is a mock or an instance of one of the user's classes."""
+    """Return whether an object is a mock, a `SimpleNamespace` or an instance of a user's class."""
     if isinstance(thing, NonCallableMock | SimpleNamespace):
         return True
     path = getattr(sys.modules.get(type(thing).__module__), "__file__", None)
