@@ -161,7 +161,7 @@ def source_line() -> str:
 
 
 def record_origin(work: Coroutine[Any, Any, Any], context: Context) -> None:
-    """Record the program's call and source line that created a task, in the task's context.
+    """Store in a task's context which call and source line of the program created the task.
 
     This is done only for a task that runs one of Shoal's coroutines, because the stack of such a
     task does not contain the program's frames.

@@ -1,7 +1,7 @@
 """A simulated host's working directory, and the data in that directory that survives power loss.
 
 The directory is a real temporary directory, so every library can use it. `Disk` records what
-`fsync` has made durable, and rewrites the directory after a power cut. The rules are those of ext4:
+`fsync` has made durable, and rewrites the directory after a power cut. The rules are based on ext4:
 
 - A file's content and current name are durable after `fsync` of the file.
 - A rename or deletion is durable after `fsync` of the directory.
@@ -34,8 +34,8 @@ class _File:
         path: The last known path.
         durable: The content at the last `fsync`.
         is_truncated: Whether the file was truncated since the last `fsync`.
-        entry: The file's last durable directory entry, as a pair of the directory's listing and the
-            file's name.
+        entry: The file's last durable directory entry, as a pair: the dictionary of that
+            directory's durable entries, and the file's name.
     """
 
     link: Path

@@ -343,7 +343,7 @@ class SimulatedChannel:
         return _Watches(self, receive)
 
     def close(self) -> None:
-        """Fail the calls in flight."""
+        """Fail this channel's calls in flight and its open streams."""
         for exchange in tuple(self.cluster.exchanges):
             if exchange.channel is self:
                 exchange.fail(RpcError("CANCELLED", "the channel is closed"))

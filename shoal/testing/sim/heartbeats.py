@@ -59,8 +59,9 @@ class HeartbeatFilter:
     def _is_commit_invisible(self) -> bool:
         """Return whether the announcement of the new commit index can be omitted.
 
-        The announcement can be omitted if no read, watch or replicated object needs the newly
-        committed entries. That is the case if the entries only renew sessions, for example.
+        The announcement can be omitted if the newly committed entries change neither the store's
+        revision nor the configuration. Session renewals are an example of such entries. The
+        announcement is always sent if a read needs the entries, or if there are replicated objects.
         """
         raft, replica = self.store.raft, self.store.replica
         needed = max(self._read_index, replica.store.revision, raft.configuration_index)
@@ -70,9 +71,9 @@ class HeartbeatFilter:
     def _is_round_redundant(self, heartbeat: Heartbeat, now: float) -> bool:
         """Return whether a recent, acknowledged `AppendEntries` makes the heartbeat unnecessary.
 
-        An `AppendEntries` message also resets the follower's election timer. However, a heartbeat
-        is not omitted once an election timeout has passed since the last heartbeat that needed a
-        response. Heartbeats also trigger the retransmission of lost read requests.
+        Like a heartbeat, an `AppendEntries` message resets the follower's election timer. However,
+        only a heartbeat triggers the retransmission of lost read requests. A heartbeat is therefore
+        sent once an election timeout has passed since the last heartbeat that needed a response.
         """
         raft = self.store.raft
         return (

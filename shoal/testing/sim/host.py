@@ -174,7 +174,7 @@ class Host:
 
     @property
     def others(self) -> list[str]:
-        """The gossip addresses ("IP:7946") of the other program hosts, for use as `join` seeds."""
+        """The gossip addresses ("IP:7946") of the other hosts that run the program, for `join`."""
         hosts = [host for host in self.world.hosts.values() if not host.process.is_test]
         return [f"{host.address}:7946" for host in hosts if host is not self]
 
@@ -298,7 +298,7 @@ class Host:
         self.world.ambushes.pop(point)(self, where)
 
     def strike_soon(self, point: str, where: str) -> None:
-        """Inject the fault that is armed at the trigger `point`, after this callback returns."""
+        """Like `strike`, but apply the fault after the current event-loop callback has returned."""
         self.world.later(0.0, self.world.ambushes.pop(point), self, where)
 
     def wait(self, work: Coroutine[Any, Any, _T], *, until: float | None = None) -> _T:

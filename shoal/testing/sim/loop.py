@@ -411,7 +411,7 @@ class Loop(BaseSelectorEventLoop):
                 return
 
     def _mix(self, batch: deque[asyncio.Handle]) -> list[asyncio.Handle]:
-        """Return `batch` with each run of consecutive task steps shuffled.
+        """Return `batch`, with the consecutive callbacks that resume tasks in a random order.
 
         A task never overtakes another kind of callback, and is never overtaken by one. Libraries
         rely on that order, for example to handle a request before the loss of its connection.
