@@ -68,7 +68,9 @@ class WatchCursor:
         return not self.pending and self.place is None and not self.mark
 
     def notify(self, sequence: int, change: Change) -> bool:
-        """Queue a change to a watched key; return whether the watch has a new change to report.
+        """Queue `change`; return whether the watch has a new change to report.
+
+        The caller must have checked that the change's key is watched.
 
         If `pending` is full, the watch reads the change from the history later. The result is False
         if the watch filters out the change or is already reading from the history.

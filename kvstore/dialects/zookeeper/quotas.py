@@ -51,7 +51,7 @@ def read_limits(data: bytes) -> dict[str, int]:
 
 
 def shown(usage: Usage, path: str, node: Node) -> Node:
-    """Return `node` as a read reports it.
+    """Return `node` with the data that a client receives when reading `path`.
 
     The data of a quota's `zookeeper_stats` node is replaced by the subtree's current node count and
     size. Any other node is returned unchanged.

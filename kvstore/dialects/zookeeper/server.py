@@ -93,7 +93,8 @@ class Zookeeper:
 
     Args:
         store: A store created with `CONFIG` or with higher limits, or None to create a new store.
-        tick_time: The tick length in milliseconds, 1 or more. A session timeout is 2 to 20 ticks.
+        tick_time: The tick length in milliseconds, 1 or more. By default, session timeouts are
+            clamped to between 2 and 20 ticks; see `open_session`.
         extended_types: Whether nodes may have a time to live, as with ZooKeeper's
             `extendedTypesEnabled`, which is off by default.
 
@@ -149,7 +150,7 @@ class Zookeeper:
         Args:
             timeout: Milliseconds after which the session expires without a `ping`; clamped to
                 `limits`.
-            now: Milliseconds on the caller's clock.
+            now: The current time on the caller's clock, in milliseconds.
             limits: The minimum and maximum timeout in milliseconds; 2 and 20 ticks if None.
         """
         least, most = limits or (2 * self.tick_time, 20 * self.tick_time)
@@ -175,14 +176,14 @@ class Zookeeper:
     def tick(
         self, now: int, wall: int | None = None, *, limit: int | None = None
     ) -> tuple[int, ...]:
-        """Advance the time, and expire the sessions and nodes that are due.
+        """Expire the sessions and nodes that are due at `now`.
 
         The nodes that expire are containers whose children were all deleted, and TTL nodes that
         have no children and were not modified within their TTL. Each session and each node expires
         in a separate transaction.
 
         Args:
-            now: Milliseconds on the caller's clock.
+            now: The current time on the caller's clock, in milliseconds.
             wall: The current time in milliseconds, which is compared with the mtime of TTL nodes.
                 If None, the store's logical clock is used. If you pass `time` to `write`, pass
                 `wall` from the same clock.
@@ -254,7 +255,7 @@ class Zookeeper:
         Args:
             session: The ID of the requesting session.
             requests: The requests.
-            now: Milliseconds on the caller's clock.
+            now: The current time on the caller's clock, in milliseconds.
             permit: A callback that receives each request, in order, before the request runs. It
                 raises `ZookeeperError` to reject the request.
             time: The timestamp for ctime and mtime, in milliseconds; the store's logical clock if
@@ -308,7 +309,7 @@ class Zookeeper:
     def try_set(
         self, path: str, data: bytes | None, version: int, now: int | None, time: int
     ) -> Stat | None:
-        """Set a znode's data, with the same effect as `write` with a single `SetDataRequest`.
+        """Set a znode's data, as `write` does for a single `SetDataRequest`.
 
         This method is the fast path for the most frequent write. The method checks neither the
         packet size nor ZooKeeper's quotas.
