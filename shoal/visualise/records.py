@@ -10,7 +10,10 @@ from shoal.visualise.film import Record
 
 
 class RecordError(ValueError):
-    """A line of a trace file is not a valid record. The message gives the line and the reason."""
+    """A line of a trace file is not a valid record.
+
+    The message gives the line number and the reason.
+    """
 
 
 def write_record(file: IO[str], record: Record) -> None:

@@ -67,8 +67,8 @@ _ABOUT: Final = re.compile(
 def _about(record: Record) -> tuple[str, str]:
     """Return the subject (a member) and the sender of the first message in a gossip packet.
 
-    The sender is "" unless the message is a suspect or dead message. If the message names no
-    member, the result is `("a member", "")`.
+    The sender is "" unless the message is a suspect or dead message. If the message is not an
+    alive, suspect, dead or indirect ping message, the result is `("a member", "")`.
     """
     parts = record.get("parts")
     found = _ABOUT.fullmatch(str(parts[0])) if isinstance(parts, list) and parts else None

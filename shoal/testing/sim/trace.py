@@ -37,11 +37,11 @@ class Event:
 
     Attributes:
         at: Virtual seconds since the start.
-        host: The host's name, or `FAULT`.
+        host: The host's name, or the constant `FAULT` if the event announces an injected fault.
         kind: The type of the event.
         detail: The value to insert into the event's text, such as a printed line, an error or a
-            `Call`. The value is converted to a string only when the text is needed.
-        speaker: For a line of output, the number of the thread or task that wrote it.
+            `Call`. The value is stored as it is; the property `text` converts it to a string.
+        speaker: For a line of output, a number that identifies the thread or task that wrote it.
     """
 
     at: float

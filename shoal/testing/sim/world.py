@@ -97,7 +97,8 @@ class World:
         trace: The recorded events.
         ambushes: The faults that wait for a program to reach a trigger point, such as "before a
             call". Maps each trigger point to a function that injects the fault. The function is
-            called with the program's host and a description of the location.
+            called with the program's host and a description of the point that the program has
+            reached.
         calm: The virtual time after which no more faults are injected.
         injected: The number of faults of each kind that have taken effect.
         healed: The virtual time at which the last injected fault ends.
@@ -162,7 +163,8 @@ class World:
     def inside(self, host: Host, function: Callable[[], object], part: Part | None = None) -> None:
         """Call `function` as if it ran in the process on `host`.
 
-        `part` selects the application or Shoal's I/O thread; the default is the I/O thread.
+        `part` is the part of the process in which the call runs: either Shoal's I/O thread (the
+        default) or the application.
         """
         part = part or host.process.engine
         if HERE.get() is part and CHOSEN.get() is host:
