@@ -91,7 +91,7 @@ class Network(Cluster):
         return self._maker(birth.address, birth.now)
 
     def route(self, name: str, output: Any) -> None:
-        """Handle one output of the state machine `name`: execute an effect, or report an event."""
+        """Perform the I/O that the state machine `name` requests, or report its event."""
         if type(output) is SendMessage:
             # With packet loss, a follower needs every heartbeat to avoid an election.
             self.send_raft(name, output.message, is_periodic=not self._loss)

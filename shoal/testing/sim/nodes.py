@@ -97,7 +97,7 @@ class Member:
 
     Attributes:
         host: The member's host.
-        core: The member's core, which handles the outputs of its state machine.
+        core: The `MemberCore` that handles the outputs of the member's state machine.
     """
 
     host: Host

@@ -3,10 +3,10 @@
 Each cluster has three servers, which run on separate hosts from the program. A cluster starts when
 a program first connects to it.
 
-When a fault crashes, pauses or partitions one of the program's hosts, it also affects one of these
-servers in about half of the cases. The exception is a fault that waits for a trigger in the
-program, such as a call to Shoal: such a fault does not affect these servers. A power cut of all
-hosts always kills all three servers.
+A fault that crashes, pauses or partitions one of the program's hosts also affects one of these
+servers in about half of the cases. However, the servers are not affected by the loss of a host's
+disk, or by a fault that waits for a trigger such as the program's next call to Shoal. A power cut
+of all hosts always kills all three servers.
 """
 
 from __future__ import annotations
@@ -82,9 +82,9 @@ class ExternalStore(ABC):
     def _strike(self, effect: str, name: str, seconds: float) -> None: ...
 
     def keys(self) -> list[str] | None:
-        """Return the store's keys, or None if this object does not have them.
+        """Return the store's keys, or None if `World.keys` must read them from a Shoal server.
 
-        If the result is None, `World.keys` reads the keys from a Shoal server.
+        This implementation returns None. The simulated etcd cluster overrides the method.
         """
         return None
 

@@ -274,7 +274,7 @@ class Datagrams(Endpoint):
         return len(data)
 
     def deliver(self, data: bytes, source: Address) -> None:
-        """Accept a datagram from the network, unless the buffer is full."""
+        """Buffer a datagram, unless the buffer is full or `connect` has selected another peer."""
         if self.remote in (None, source) and len(self._inbox) < DATAGRAMS_MAX:
             self._inbox.append((data, source))
             self.notify()

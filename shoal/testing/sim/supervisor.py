@@ -54,8 +54,9 @@ class _Crash:
 class Supervisor:
     """Runs a program on the simulated hosts, and restarts or reports a process that fails.
 
-    A process is restarted if it exits with an error that a fault can cause, or with a nonzero exit
-    code other than `USAGE_ERROR`. Any other `Exception` fails the test.
+    A process is restarted if it raises an exception that an injected fault can cause, such as an
+    `OSError` (see `is_operational`). Any other `Exception` fails the test. A process is also
+    restarted if it exits with a nonzero exit code other than `USAGE_ERROR`.
 
     Args:
         world: The simulation that contains the hosts.
@@ -176,8 +177,9 @@ class Supervisor:
     def check_tasks(self, process: Process, age: float) -> None:
         """Report each task exception that the process has not retrieved within `age` seconds.
 
-        Nothing is reported if the process is paused, or has set an exception handler on its event
-        loop.
+        The exception is recorded in the trace. The test also fails, unless the program raised an
+        exception that an injected fault can cause. Nothing is reported if the process is
+        paused, or has set an exception handler on its event loop.
         """
         world = self._world
         if world.loop.is_ending or process.is_paused or process.handler is not None:
