@@ -168,7 +168,7 @@ class Cluster(Checks):
                 finished.set_result(None)
 
     def _fail_test(self, error: BaseException) -> None:
-        """Fail the test with an error of the program, even if `run` has already returned."""
+        """Fail the test with an error that the program raised, even after `run` has returned."""
         finished = self._finished
         if finished is not None and not finished.done():
             finished.set_exception(error)
