@@ -258,7 +258,7 @@ class _Ranges(Generic[WatchT]):
         """Return the watches of the ranges that contain a key.
 
         Complexity: O(log ranges) for each match, plus O(sqrt ranges); an occasional rebuild costs
-        O(n log n).
+        O(ranges * log ranges).
         """
         changes = len(self._new) + self._gone
         if changes > CHANGES_MIN and changes * changes > CHANGES_MIN * len(self._ranges):

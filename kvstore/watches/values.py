@@ -70,8 +70,8 @@ class WatchSpec:
         prefix: Select the keys that begin with this string.
         start: The first key of a range.
         end: The exclusive end of the range, or None for no upper bound.
-        from_revision: Report every change with this revision or a later one; 1 or more. None for
-            new changes only.
+        from_revision: The first revision whose changes are reported; must be at least 1. If None,
+            the watch reports only new changes.
         may_lag: Whether the watched store may lag behind the store that issued `from_revision`, as
             a replica can. This option matters only if `from_revision` is greater than the store's
             next revision. If true, the watch waits for the store to reach `from_revision`. If
@@ -89,7 +89,7 @@ class WatchSpec:
         progress_interval: The interval in seconds at which an idle watch reports a "progress"
             batch. A watch is idle if it has no pending events and has delivered none during the
             interval. The batch contains the revision up to which all changes were reported. The
-            value must be positive; None disables progress batches.
+            interval must be positive; None disables progress batches.
         actor: The accessor ID of the ACL token whose permissions apply to the watch. Events for
             keys that the token may not read are omitted. None is the anonymous token, as in
             `Store.query`. `UNRESTRICTED` may read everything. Omitting the argument also means
@@ -215,14 +215,16 @@ class WatchBatch:
         watch: The watch ID.
         kind: The type of the batch. "events" means that the batch contains changes. "progress"
             guarantees that every change up to `revision` was reported. "lost" means that the watch
-            cannot report all changes: events were compacted before they were polled,
-            `Watches.reset` replaced the store, or `from_revision` was ahead of the store and
-            `may_lag` was false. The caller must then read the watched keys again, at `revision` or
-            later. "closed" means that the watch's ACL token is unknown or has expired, or that
-            access control denies an anonymous watch on hidden keys.
-        revision: The revision up to which the watch has reported all changes. Resume the watch from
-            `revision + 1`. In a "lost" batch, `revision` is instead the oldest revision that can
-            be read.
+            cannot report all changes, so the caller must read the watched keys again, at `revision`
+            or later. A watch is lost if its events were compacted before they were polled, or if
+            `Watches.reset` replaced the store. A watch is also lost if `from_revision` was ahead of
+            the store and `may_lag` was false. "closed" means that the watch's ACL token is unknown
+            or has expired. If access control is enabled, a watch on hidden keys with the anonymous
+            token is also closed.
+        revision: The revision up to which the watch has reported all changes. To resume in a new
+            watch, set `from_revision` to `revision + 1`. In a "lost" batch, `revision` is instead
+            the oldest revision that can be read. In a "closed" batch, `revision` is the store's
+            current revision, and earlier changes may not have been reported.
         events: The events, in the order of the changes. The events of one revision are in the same
             batch, unless `fragment` is set.
         more: Whether the caller should poll again, because the watch has queued changes or has not

@@ -1,4 +1,4 @@
-"""`Watches`, the hub that manages the watches and blocking queries that are local to one replica.
+"""`Watches`, the hub that manages one replica's watches and blocking queries.
 
 The caller publishes every applied command to the hub and polls the hub for events. The hub finds
 the watches that select each changed key. The hub has no callbacks and copies no changes. A watch is
@@ -504,10 +504,10 @@ class Watches:
         self._ready[wait.id] = None
 
     def _readable(self, spec: WatchSpec) -> tuple[Filter, bool]:
-        """Return (filter for readable keys, whether `spec.actor` may use the watch).
+        """Return a filter for the keys that the actor may read, and whether the watch is allowed.
 
-        The filter is None if access control is disabled, the actor is unrestricted, or the actor
-        may not use the watch.
+        The filter is None if access control is disabled, the actor is unrestricted, or the watch is
+        not allowed.
         """
         state, actor = self._store.state, spec.actor
         if isinstance(actor, Unrestricted) or not state.guarded:
