@@ -8,9 +8,9 @@ plain values, and either creates its own store or uses one that you pass.
 - A dialect reads no clock; the store's time advances only with the `now` argument (milliseconds) of
   requests. Leases, sessions and TTLs expire when you call `tick(now)`.
 - Several server objects, such as instances of `Consul`, can share one store. All the state that
-  Consul, etcd or ZooKeeper would replicate is in the store. Two server objects therefore respond
-  identically, whether they use the same store, two replicas of the store, or a store and a copy
-  restored from its snapshot.
+  Consul, etcd or ZooKeeper would replicate is in the store. Two server objects with the same
+  options therefore respond identically, whether they use the same store, two replicas of the store,
+  or a store and a copy restored from its snapshot.
 - Create the store with the dialect's `CONFIG`. `CONFIG` can differ between releases, so a replica
   that replays a log from its first entry must specify the configuration that the log started with.
   A snapshot contains its configuration.

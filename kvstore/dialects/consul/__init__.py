@@ -7,12 +7,13 @@ The dialect differs from Consul 1.10 in these ways:
 
 - while the catalog has no nodes, creating a session requires neither a registered node nor health
   checks that pass;
-- session IDs are generated deterministically from the log, and requests may use any string as an
-  ID; Consul requires UUIDs;
+- session IDs are generated deterministically, and requests may use any string as an ID; Consul
+  requires UUIDs;
 - lock delays are replicated in the store, so they survive a failover; Consul keeps them in each
   server's memory;
-- the index that a read returns never decreases, and changes to other keys do not wake a blocking
-  query that is already waiting for an absent key; Consul gives neither guarantee;
+- the index that a read returns never decreases; Consul does not guarantee this;
+- changes to other keys do not wake a blocking query that is already waiting for an absent key; in
+  Consul they can;
 - keys are limited to 1,024 bytes; Consul's are limited only by the length of a URL;
 - the size limit of a transaction applies to its shortest JSON encoding; Consul applies the limit to
   the actual request body;

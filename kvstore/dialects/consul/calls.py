@@ -1,4 +1,4 @@
-"""Runs commands and queries with a token's permissions; converts refusals to Consul's errors."""
+"""Runs commands and queries with a token's permissions; converts failures to Consul's errors."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ class Calls:
 
 
 def accepted(result: Result) -> Result:
-    """Return a successful result unchanged, or raise Consul's error for a refusal."""
+    """Return a successful result unchanged, or raise Consul's error if `result` is a `Refusal`."""
     if not isinstance(result, Refusal):
         return result
     words = words_of(result)

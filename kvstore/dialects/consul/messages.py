@@ -1,4 +1,4 @@
-"""Requests and responses of Consul's HTTP API, as plain values with Consul's field names."""
+"""Requests and responses of Consul's HTTP API, as plain values with field names in snake case."""
 
 from __future__ import annotations
 

@@ -84,7 +84,7 @@ _NEVER: Final = Check("\0consul/never")
 def _both(op: KVOp, check: Check) -> Txn:
     """Return a transaction that requires the key to exist and `check` to pass.
 
-    Without the existence check, an absent key would match the index 0.
+    Without the existence check, an absent key would match the index 0 or an empty session ID.
     """
     return Txn(then=(Check(op.key), check))
 

@@ -50,8 +50,8 @@ def command_of(request: RequestOp, compacted: int = 0) -> Operation:
     Args:
         request: A request that `kvstore.dialects.etcd.requests.check` accepts.
         compacted: The revision of the last etcd compaction, or 0 if there was none. A read at a
-            revision below `compacted` is converted to a read at revision 0, so that the store
-            rejects the read with `Compacted`.
+            revision below `compacted` is converted to a `Range` with `revision=0`, which the store
+            rejects with `Compacted`.
     """
     match request:
         case RangeRequest():
@@ -133,7 +133,7 @@ def _condition(compare: Compare) -> Check:
 
 
 def _number(target: CompareTarget, operator: Operator, number: int) -> tuple[Operator, int | str]:
-    """Convert etcd's comparison with `number` to the operator and operand of a `Check`."""
+    """Return the operator and operand of a `Check` that compares `target` with `number`."""
     if target == "LEASE":
         return operator, session_of(number) if number else ""
     if number < 0:

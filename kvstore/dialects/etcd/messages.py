@@ -228,7 +228,7 @@ class LeaseGrantResponse:
 
 @attrs.frozen
 class LeaseRevokeResponse:
-    """The response to a lease revocation, which also deletes the keys attached to the lease."""
+    """The response to a lease revocation. Revoking a lease also deletes the lease's keys."""
 
     revision: int
 
