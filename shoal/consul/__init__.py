@@ -14,7 +14,7 @@
 | checks | the health checks that an agent runs |
 | dns | DNS lookups of nodes and services |
 | wan | the WAN gossip pool, and request forwarding to other datacenters |
-| agent | the agent's components, its configuration, and its access to the state |
+| agent | the agent process, its configuration, and its access to the state |
 | command | `shoal consul ...` |
 
 `web.server` receives a request, and finds the request's handler in `endpoints`. To use the

@@ -1,1 +1,1 @@
-"""The Consul agent: its components, its configuration, and its access to the replicated state."""
+"""The Consul agent: its configuration, background tasks and access to the replicated state."""

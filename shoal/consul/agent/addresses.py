@@ -142,7 +142,9 @@ def expand(text: str, places: Callable[[], Places] = machine) -> str:
 
 
 def read_hosts(name: str, text: str, *, several: bool) -> str:
-    """Expand the templates in the setting `name`, and return the addresses separated by spaces.
+    """Expand the templates in `text`, and return the addresses separated by spaces.
+
+    `name` is the setting's name, for error messages.
 
     Raises:
         ValueError: A template is invalid, an address is a Unix socket, or `text` has more than one

@@ -1,12 +1,12 @@
-"""The `Agent` class, which holds the components that a Consul agent's HTTP and DNS handlers use.
+"""The `Agent` class, which gives the HTTP and DNS handlers access to the agent and its cluster.
 
 The whole agent runs on one event loop. By contrast, `shoal.Node` runs its protocols in a background
 thread, because application code may block the event loop. An agent runs no application code, and
 its request handlers read the replicated state directly.
 
-A background thread would cost two thread switches per request. The thread could not keep running
-during a long request either, because the request's handler reads the state that the thread
-modifies. Long operations instead yield to the event loop regularly: see `web.response.in_turns`.
+A background thread would cost two thread switches per request. The thread would also have to pause
+during a long request, so that it does not modify the state that the request's handler is reading.
+Long operations instead yield to the event loop regularly: see `web.response.in_turns`.
 """
 
 from __future__ import annotations
@@ -574,7 +574,7 @@ class Agent:
         self.over.set()
 
     async def node_metas(self) -> dict[str, dict[str, str] | None]:
-        """Map the name of each catalog node that the agent's token may read to its metadata."""
+        """Return the metadata, by node name, of the catalog nodes visible to the agent's token."""
         reply = await self.link.read(self.own_token(), Reading(), catalog.nodes, {}, "")
         return {node["Node"]: node["Meta"] for node in reply.value}
 

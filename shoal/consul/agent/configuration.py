@@ -209,7 +209,7 @@ def _checked(values: dict[str, Any]) -> Settings:
 
 
 def _misfits(settings: Settings, *, is_bootstrap: bool) -> Iterator[str]:
-    """Yield Consul's error messages for conflicting settings."""
+    """Yield Consul's errors for invalid `datacenter`, `data_dir` and bootstrap settings."""
     if not re.fullmatch(r"[a-z0-9_-]+", settings.datacenter):
         reason = "datacenter can only contain lowercase alphanumeric, - or _ characters."
         yield f'{reason} received: "{settings.datacenter}"'
