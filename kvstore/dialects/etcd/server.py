@@ -1,13 +1,14 @@
 """An etcd server without a network: keys, transactions, leases, compaction and watches.
 
 Use this module to port a program from etcd, or to replace etcd in tests. Responses and error
-messages match etcd 3.4; the package docstring lists the differences. The store's clock advances to
-the `now` argument (in milliseconds) of each call, and leases expire when `Etcd.tick` is called.
+messages match etcd 3.4; the package docstring lists the differences. Most write methods accept a
+`now` argument, in milliseconds, which advances the store's clock. Leases expire when `Etcd.tick` is
+called.
 
 All the state that etcd would replicate through Raft is kept in the `Store`, not in the `Etcd`
-object. For example, the store itself numbers revisions consecutively. After a compaction, etcd's
-compacted revision is `Store.floor + 1`. Several `Etcd` objects with the same options therefore
-respond identically, whether they share one store or use replicas or restored copies of that store.
+object. Several `Etcd` objects with the same options therefore respond identically, whether they
+share one store or use replicas or restored copies of that store. For example, the store itself
+numbers revisions consecutively, and `Etcd.compacted_revision` is derived from `Store.floor`.
 """
 
 from __future__ import annotations
@@ -370,7 +371,7 @@ class Etcd:
 
 
 def _expect(kind: type[ResultT], result: Result) -> ResultT:
-    """Return `result`, which must be of type `kind`; raise etcd's error if it is a refusal."""
+    """Return `result` as the type `kind`; raise `EtcdError` if the store rejected the command."""
     result = accepted(result)
     assert isinstance(result, kind), result
     return result

@@ -114,7 +114,9 @@ class WatchHub:
         del self._streams[number]
 
     def distribute(self) -> tuple[WatchStream, ...]:
-        """Mark the watches that have new events or progress as ready, and return their streams.
+        """Find the watches that have events or progress to report, and return their streams.
+
+        Each such watch is added to its stream's `ready` attribute.
 
         Return no streams if, since the last call, no key has changed, the time has not changed,
         and no watch has started.
@@ -137,8 +139,8 @@ class WatchHub:
     def pending_streams(self) -> tuple[WatchStream, ...]:
         """Call `distribute`, and return the streams that have something new to report.
 
-        `WatchStream.poll` also calls `distribute`. The result includes the streams that such a call
-        marked as ready.
+        The result also includes streams whose unreported events were found earlier, when
+        `WatchStream.poll` called `distribute`.
         """
         if not self._is_reported:
             self._seen = None
@@ -306,8 +308,8 @@ class WatchStream:
         """Restart all watches after the hub has switched to another store.
 
         Args:
-            reached: A mapping from the number that `WatchHub.begin` returned for a watch to the
-                revision up to which the watch has reported all changes.
+            reached: For each watch, the revision up to which the watch has reported all changes.
+                The keys are the numbers that `WatchHub.begin` returned.
         """
         watches = dict(self._watches)
         self._watches.clear()

@@ -1,9 +1,9 @@
 """ZooKeeper's API on top of the key-value store: znodes, transactions, sessions and watches.
 
-`Zookeeper` is the server, `Session` is one client's session, and `values` has the requests and
-responses.
+The class `Zookeeper` is the server, and `Session` is one client's session. The module `values`
+defines the request and response types.
 
-The dialect differs from ZooKeeper 3.8 in these ways:
+This package (the ZooKeeper dialect) differs from ZooKeeper 3.8 in these ways:
 
 - "/zookeeper" does not exist by default;
 - a `Session` enforces only the quotas that are set with the store's `SetQuota` command;
@@ -13,9 +13,9 @@ The dialect differs from ZooKeeper 3.8 in these ways:
 - sessions, containers and TTL nodes expire at the first `Zookeeper.tick` call at which they are
   due, whereas ZooKeeper checks sessions once per `tickTime` and nodes once per minute;
 - versions and sequence numbers keep increasing, whereas in ZooKeeper they overflow after 2**31 - 1;
-- as in ZooKeeper, a second or later write to a node within one transaction increments the node's
-  `version`. However, only the first 524,287 such writes in the node's lifetime are counted;
-- timestamps stop advancing after the year 2527;
+- if a transaction writes a node several times, each extra write increments the node's `version` as
+  in ZooKeeper, but only up to a total of 524,287 extra writes in the node's lifetime;
+- a node's stored `mtime` stops advancing in the year 2527;
 - a command that is applied directly to the store triggers watches only if its result is passed to
   `Zookeeper.publish`, and only for the command's net change to each node;
 - for nodes more than 30 levels deep, the reported `pzxid` depends on how much change history the

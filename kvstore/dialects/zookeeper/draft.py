@@ -1,7 +1,7 @@
 """The effects of a transaction on ZooKeeper's tree, before they are written to the store.
 
-Each request sees the effects of the earlier requests. Requests are validated in the same order as
-in ZooKeeper, and fail with the same errors.
+Each request sees the effects of the earlier requests. The checks on a request run in the same
+order as in ZooKeeper, so an invalid request fails with the same error.
 
 Source: ZooKeeper PrepRequestProcessor.java (pRequest2Txn), DataTree.java (createNode, deleteNode,
 setData).

@@ -14,9 +14,9 @@ after the store has deleted a session's keys. For the node /a/b:
   last change to any of those keys is the pzxid of /a. The birth key holds ctime and
   `Node.lifetime`, which marks containers and TTL nodes. The birth key is owned by the same session
   as the data key, so both are deleted when the owning session ends.
-- "/a/b//" exists once the node has had a child. The key's flags hold the number of children ever
-  created under the node. ZooKeeper keeps the same counter internally, and uses the counter to
-  number sequential nodes and to compute cversion.
+- "/a/b//", the counter key, is created with the node's first child. The key's flags hold the number
+  of children ever created under the node. ZooKeeper keeps the same counter internally, and uses the
+  counter to number sequential nodes and to compute cversion.
 - "expiring/a/b" exists only if the node is a container or a TTL node. The check for expired nodes
   uses this key to find the node.
 
