@@ -84,7 +84,10 @@ class _Follower(logging.Handler):
 
 
 async def follow(level: int) -> AsyncGenerator[bytes]:
-    """Yield each new log line that has at least the given level."""
+    """Yield each new log line that has at least the given level.
+
+    New lines are dropped while the caller has `LINES_MAX` unread lines.
+    """
     others = [handler for handler in _LOGGER.handlers if isinstance(handler, _Follower)]
     follower = _Follower(level)
     _LOGGER.addHandler(follower)

@@ -111,7 +111,7 @@ class Leadership:
         """Set `AclGate.has_caught_up` once this server has applied all committed log entries.
 
         Log a warning if the server has caught up, but the stored ACL settings are less strict than
-        the server's configuration.
+        the server's configuration. Do nothing if ACLs are disabled on this server.
         """
         replica = self._node.replica_here
         assert replica is not None

@@ -32,8 +32,8 @@ class LocalService:
 
     Attributes:
         record: The record that the agent writes to the catalog.
-        token: The secret of the token that registers the service in the catalog. If "", the agent's
-            own token is tried first, and then the default token.
+        token: The secret of the token that registers the service in the catalog. If "", the agent
+            tries its `agent` token first, and then its `default` token.
         is_from_file: Whether a configuration file defines the service.
     """
 
@@ -49,8 +49,8 @@ class LocalCheck:
     Attributes:
         record: The record that the agent writes to the catalog.
         definition: How to run the check; empty for a maintenance check.
-        token: The secret of the token that registers the check in the catalog. If "", the agent's
-            own token is tried first, and then the default token.
+        token: The secret of the token that registers the check in the catalog. If "", the agent
+            tries its `agent` token first, and then its `default` token.
         is_from_file: Whether a configuration file defines the check.
     """
 
@@ -124,8 +124,8 @@ class LocalState:
         services: The services by ID.
         checks: The checks by ID.
         runners: The object that runs the checks; None if the checks are not run.
-        persisted: The object that saves the services and checks registered over HTTP to disk; None
-            if nothing is saved.
+        persisted: The object that saves registrations to disk (see `PersistedState`); None if
+            nothing is saved.
         keeps_output: Whether the output of checks is stored; if false, the output is replaced by
             "".
         changed: A dictionary whose keys identify the services and checks that were changed or
@@ -324,7 +324,7 @@ class LocalState:
                 self.persisted.delete_check(check_id)
 
     def _unlink(self, check: LocalCheck) -> None:
-        """Remove a check from the index of checks by service."""
+        """Remove a check's ID from `_ids`, which lists each service's checks."""
         service_id = check.record["ServiceID"]
         ids = self._ids[service_id]
         del ids[check.id]

@@ -1,4 +1,4 @@
-"""Writes and rotates the agent's log file, with the same file names as Consul.
+"""Writes and rotates the agent's log file, with the same file names as Consul 1.10.
 
 `log_file = "/var/log/agent.log"` writes `/var/log/agent-TIME.log`, where TIME is the file's
 creation time in nanoseconds since the Unix epoch. If the setting names a directory, the file is
@@ -45,7 +45,7 @@ class LogFile(BaseRotatingHandler):
         return 0 < size <= self.stream.tell() or 0 < duration <= time.monotonic() - self._opened
 
     def doRollover(self) -> None:  # noqa: N802 - `logging` calls this
-        """Start a new log file, and delete the old files beyond `log_rotate_max_files`."""
+        """Start a new log file, and then delete old files as `_prune` describes."""
         stream, self.stream = self.stream, None
         if stream is not None:
             stream.close()
