@@ -200,7 +200,7 @@ class StateClient:
         """Poll until `is_admitted()` reports that this server's ACL settings are in effect.
 
         Raises:
-            ConsulError: The settings are not in effect within the hold timeout.
+            ConsulError: The settings are still not in effect after `hold_timeout` seconds.
         """
         try:
             async with asyncio.timeout(self._hold_timeout):
@@ -273,8 +273,8 @@ class StateClient:
 def _decode(answer: bytes, mode: str, lookup: Lookup | None) -> Reply:
     """Decode a server's response into a `Reply`.
 
-    If `lookup` is given, the encoded result itself serves as the cache version, so an identical
-    response is not decoded again.
+    If `lookup` is given, it is called with the encoded result to find a cached, decoded copy. An
+    unchanged result is therefore not decoded again.
 
     Raises:
         ConsulError: The response contains an error from the server.

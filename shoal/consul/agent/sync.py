@@ -49,7 +49,8 @@ class Sync:
     """Writes an agent's node, services and checks to the catalog whenever they change.
 
     Args:
-        node: The record of the agent's node, with `SkipNodeUpdate` false.
+        node: The catalog registration request for the agent's node. Its `SkipNodeUpdate` field must
+            be false, so that the request updates the node's record.
         datacenter: The agent's datacenter.
         link: The client that reads and writes the replicated state.
         token: A function that returns the secret of the agent's own ACL token.

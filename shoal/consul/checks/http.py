@@ -129,7 +129,7 @@ async def _ask(
 
 
 async def _read(connection: h11.Connection, reader: asyncio.StreamReader, tail: Tail) -> _Answer:
-    """Read a response, and collect its body in `tail`."""
+    """Read a response; unless the response is a redirect, collect its body in `tail`."""
     answer = _Answer(0, "", "")
     unpack: Any = None
     while True:

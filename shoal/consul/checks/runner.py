@@ -153,7 +153,10 @@ class Checks:
             self._set(check.id, Result(CRITICAL, f"unsupported check type: {kind}"))
 
     async def _repeat(self, check: LocalCheck, way: _Way) -> None:
-        """Run a periodic check until cancelled: call `way`, pause for `Interval`, and repeat."""
+        """Run a periodic check until cancelled, pausing for the check's `Interval` between runs.
+
+        `way` is the function that runs the check once, such as `http.run`.
+        """
         size = output_max(check.definition, self.output_max)
         definition = check.definition | {"OutputMaxSize": size}
         interval = max(INTERVAL_MIN, seconds(definition, "Interval", 0.0))

@@ -92,7 +92,8 @@ def read_value(value: str, subject: str) -> str:
     """Return the content of FILE for `@FILE`, standard input for `-`, and otherwise `value`.
 
     Raises:
-        CommandError: The file cannot be read. The message refers to the content as `subject`.
+        CommandError: The file cannot be read. The error message includes `subject`, which says what
+            was being loaded.
     """
     if value == "-":
         return sys.stdin.read()
