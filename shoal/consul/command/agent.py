@@ -92,7 +92,10 @@ def process_id(file: Path | None) -> Iterator[None]:
 
 
 def _described() -> Command:
-    """Return the `agent` command, with help from `_FLAG_HELP` or the docstring of `Settings`."""
+    """Return the definition of the `agent` command, for printing its help text.
+
+    The flags of settings are described by `_FLAG_HELP`, or else by the docstring of `Settings`.
+    """
     lines = inspect.getdoc(Settings) or ""
     found = re.findall(r"^    (\w+): (.+(?:\n {8}.+)*)", lines, re.MULTILINE)
     abouts = {name: " ".join(text.split()) for name, text in found}

@@ -1,4 +1,4 @@
-"""The HTTP client of the `shoal consul` commands, which reports errors with Consul's messages."""
+"""The HTTP client of the `shoal consul` commands. Its error messages are modelled on Consul's."""
 
 from __future__ import annotations
 

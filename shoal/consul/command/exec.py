@@ -3,7 +3,7 @@
 The job, which is the command or script to run, is written to a KV key that a session has locked. A
 user event then notifies all agents. Each agent that allows remote execution and matches the
 `-node`, `-service` and `-tag` filters runs the job. The agent writes the output to KV keys under
-`PREFIX/SESSION_ID/NODE/`.
+`PREFIX/SESSION_ID/NODE/`, where PREFIX is the value of `-prefix`.
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ def _read_data(text: str, *, what: str = "Error! Failed to read") -> bytes:
 
 
 def get(line: Line) -> int:
-    """Print a key's value; with `-recurse` or `-keys`, list the keys that have a prefix."""
+    """Print a key's value; with `-recurse` or `-keys`, list the keys with a given prefix."""
     lists = line.has("keys") or line.has("recurse")
     key = _key(line, may_lack=lists)
     if line.has("keys"):

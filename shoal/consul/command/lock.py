@@ -1,8 +1,9 @@
 """`shoal consul lock`: runs a command while holding a lock or a semaphore slot.
 
-A lock is the key PREFIX/.lock, acquired by a session. With `-n` greater than 1, the command uses a
-semaphore with `-n` slots. Each contender for a semaphore has its own key under the prefix, and
-PREFIX/.lock lists the sessions that hold a slot.
+To take a lock, a session acquires the key PREFIX/.lock, where PREFIX is the first positional
+argument. If `-n` is greater than 1, `consul lock` instead uses a semaphore with that many slots.
+Each contender for a semaphore has its own key under the prefix, and PREFIX/.lock lists the sessions
+that hold a slot.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`shoal consul rtt`: estimates the round-trip time between two nodes from their coordinates."""
+"""`shoal consul rtt`: estimates the round-trip time between two nodes from network coordinates."""
 
 from __future__ import annotations
 
