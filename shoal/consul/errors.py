@@ -1,4 +1,4 @@
-"""The error for every rejected request: an HTTP status code and Consul's message."""
+"""The exception for a rejected or failed request: an HTTP status code and an error message."""
 
 from __future__ import annotations
 

@@ -55,13 +55,13 @@ async def deregister(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/catalog/datacenters", is_public=True)
 async def datacenters(agent: Agent, _: Request) -> Response:
-    """List the datacenters, the nearest first."""
+    """List the local datacenter and the reachable ones, nearest first."""
     return json_of(await agent.datacenters.names())
 
 
 @route("GET", "/v1/catalog/nodes")
 async def nodes(agent: Agent, request: Request) -> Response:
-    """List all nodes."""
+    """List the nodes that the request may read."""
     render, origin = partial(filtered, request, NODE_FIELDS), near(agent, request)
     reply = await agent.read_json(request, render, catalog.nodes, node_meta(request), origin)
     return json_of(reply.value, headers=reply.all_headers)
@@ -69,7 +69,7 @@ async def nodes(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/catalog/services")
 async def services(agent: Agent, request: Request) -> Response:
-    """List the names of all services with their tags."""
+    """List the names and tags of the services that the request may read."""
     reply = await agent.read_json(request, None, catalog.services, node_meta(request))
     return json_of(reply.value, headers=reply.all_headers)
 
@@ -94,7 +94,7 @@ async def connect(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/catalog/node/")
 async def node(agent: Agent, request: Request) -> Response:
-    """Return a node, and a mapping from service ID to service for the node's services."""
+    """Return a node and its services, which are keyed by service ID."""
 
     def render(value: Any) -> Any:
         if value is None:

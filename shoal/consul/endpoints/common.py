@@ -68,7 +68,9 @@ async def need_write(agent: Agent, request: Request) -> None:
 
 
 async def check_rules(agent: Agent, request: Request, text: str, *, legacy: bool = False) -> None:
-    """Reject ACL rules that lack a block (`agent = "read"`) or have an invalid `intentions` level.
+    """Reject ACL rules that lack a required block or have an invalid `intentions` level.
+
+    For example, `agent = "read"` lacks a block; the valid form is `agent "" { policy = "read" }`.
 
     The replicated state machine cannot do this check, because servers that run older Shoal versions
     accept such rules, and all servers must apply each log entry identically. All other errors in

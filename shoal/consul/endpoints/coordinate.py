@@ -30,7 +30,7 @@ async def datacenters(agent: Agent, _: Request) -> Response:
 
 @route("GET", "/v1/coordinate/nodes")
 async def nodes(agent: Agent, request: Request) -> Response:
-    """Return the coordinates of all nodes."""
+    """Return the coordinates of the nodes that the request may read."""
     reply = await agent.read_json(request, partial(_in_segment, request), coordinates.nodes, "")
     return json_of(reply.value, headers=reply.headers)
 

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 @route("GET", "/v1/internal/ui/nodes")
 async def nodes(agent: Agent, request: Request) -> Response:
-    """List all nodes with their services and checks."""
+    """List the nodes that the request may read, with their services and checks."""
     reply = await agent.read_json(request, None, overview.nodes)
     return json_of(reply.value, headers=reply.headers)
 
@@ -31,6 +31,6 @@ async def node(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/internal/ui/services")
 async def services(agent: Agent, request: Request) -> Response:
-    """List all services with the states of their checks."""
+    """List the services that the request may read, with the states of their checks."""
     reply = await agent.read_json(request, None, overview.services, agent.settings.datacenter)
     return json_of(reply.value, headers=reply.headers)

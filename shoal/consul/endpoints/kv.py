@@ -70,7 +70,7 @@ async def put(agent: Agent, request: Request) -> Response:
 
 @route("DELETE", "/v1/kv/")
 async def delete(agent: Agent, request: Request) -> Response:
-    """Delete a key or, with `recurse`, all keys under a prefix."""
+    """Delete a key or, with `?recurse`, all keys under a prefix."""
     request.reading()
     _check_conflict(request, "recurse", "cas")
     if request.has("recurse"):

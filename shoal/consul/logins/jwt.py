@@ -60,8 +60,8 @@ class Settings:
         authority: The CA certificate, in PEM, that verifies the server at `keys_url` or
             `discovery_url`; "" for the system's CAs.
         algorithms: The allowed signature algorithms.
-        audiences: The allowed audiences. A token must name at least one of them. If this is empty,
-            a token must name no audience.
+        audiences: The allowed audiences. A token must name at least one of them. If `audiences` is
+            empty, a token must name no audience.
         issuer: The issuer that a token must name; "" for any issuer.
         claims: Maps claim names to the attribute names that binding rules use as `value.NAME`.
         lists: Maps the names of list claims to the attribute names that binding rules use as
@@ -127,7 +127,7 @@ def read_settings(config: dict[str, Any]) -> Settings:
 def _leeway(nanoseconds: int, default: float) -> float:
     """Convert a leeway from nanoseconds to seconds.
 
-    As in Consul, 0 selects `default`, and a negative value means no leeway.
+    A value of 0 selects `default`, and a negative value means no leeway.
     """
     return default if nanoseconds == 0 else max(0.0, nanoseconds / SECOND)
 
