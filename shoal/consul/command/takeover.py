@@ -59,8 +59,8 @@ def take_over(client: Client, records: Mapping[str, list[Record]]) -> Iterator[s
 def omission_warnings(omitted: Mapping[str, list[Any]]) -> Iterator[str]:
     """Yield warnings about the parts of a snapshot that are not imported.
 
-    There is one warning for each such record type, and one for each autopilot setting that differs
-    from its default.
+    There is one warning for each record type in `omitted` that has records. For autopilot, there is
+    instead one warning for each setting that differs from its default.
     """
     for kind, records in omitted.items():
         if kind == "autopilot":
@@ -77,7 +77,8 @@ def _rights(client: Client, records: Mapping[str, list[Record]]) -> Iterator[str
     """Import ACL policies, roles and tokens; yield a summary line for each record type.
 
     Policies and roles do not keep their IDs from the snapshot, so the import requests refer to them
-    by name. Legacy tokens, expiring tokens and tokens from logins are skipped.
+    by name. A token is skipped if it has legacy rules, has an expiration time, or was created by a
+    login.
     """
     policies = [record for record in records["policies"] if record["ID"] != _MANAGEMENT]
     names = {record["ID"]: record["Name"] for record in records["policies"] + records["roles"]}

@@ -155,7 +155,7 @@ def _issuer(ca: x509.Certificate) -> x509.AuthorityKeyIdentifier:
 
 
 def _check_names(ca: x509.Certificate, names: Sequence[str]) -> None:
-    """Reject DNS names that violate the CA's name constraints."""
+    """If the CA's name constraints list permitted domains, reject DNS names in other domains."""
     try:
         known = ca.extensions.get_extension_for_class(x509.NameConstraints).value
     except x509.ExtensionNotFound:

@@ -156,7 +156,8 @@ def _fitting(question: Question, answer: Answer, size: int, *, compress: bool) -
 def _first(answer: Answer, count: int) -> Answer:
     """Return a copy of `answer` with only the first `count` records.
 
-    Additional records are kept only for the targets of the remaining SRV and CNAME records.
+    Authority records are dropped. Additional records are kept only for the targets of the remaining
+    SRV and CNAME records.
     """
     records = answer.records[:count]
     wanted = {record.data[-1] for record in records if record.type in {"SRV", "CNAME"}}

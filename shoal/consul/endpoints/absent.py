@@ -56,5 +56,5 @@ async def connect(agent: Agent, request: Request) -> Response:  # noqa: ARG001
 @route("GET", "/debug/pprof/")
 @with_acl
 async def profile(agent: Agent, request: Request) -> Response:  # noqa: ARG001
-    """Return 404, because Shoal does not provide Go's pprof profiles."""
+    """Return 404 (401 if ACLs are disabled), because Shoal has no pprof profiles."""
     return empty(404)

@@ -304,7 +304,7 @@ def _check_method(body: dict[str, Any]) -> None:
 
 
 def _check_places(body: dict[str, Any]) -> None:
-    """Reject a local token with a service identity that is limited to certain datacenters."""
+    """Reject a local token if one of its service identities lists datacenters."""
     for identity in body.get("ServiceIdentities", ()) if body.get("Local") else ():
         if identity.get("Datacenters"):
             name = identity.get("ServiceName", "")

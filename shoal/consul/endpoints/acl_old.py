@@ -38,14 +38,14 @@ async def _put(agent: Agent, request: Request, *, is_new: bool) -> Response:
 @route("PUT", "/v1/acl/create")
 @with_acl
 async def create(agent: Agent, request: Request) -> Response:
-    """Create a legacy ACL token."""
+    """Create a legacy ACL token, or replace the token whose ID is in the request body."""
     return await _put(agent, request, is_new=True)
 
 
 @route("PUT", "/v1/acl/update")
 @with_acl
 async def update(agent: Agent, request: Request) -> Response:
-    """Replace a legacy ACL token."""
+    """Replace a legacy ACL token, or create the token if it does not exist."""
     return await _put(agent, request, is_new=False)
 
 
