@@ -1,7 +1,8 @@
-"""Builds the DNS records for a question from the results of a catalog lookup.
+"""Converts the results of a catalog lookup into the records of a DNS response.
 
 The address of a node or service may be a host name instead of an IP address. The caller resolves
-host names beforehand, and passes their records in the argument `known`, keyed by host name.
+host names beforehand. Functions that need the resulting DNS records take a `known` argument, which
+maps each host name to its records.
 """
 
 from __future__ import annotations
@@ -99,8 +100,9 @@ def meta_records(name: str, ttl: int, node: Mapping[str, Any]) -> Iterator[Recor
 def address_records(name: str, kind: str, ttl: int, address: str, known: Known) -> Iterator[Record]:
     """Yield the DNS records that resolve `name` to `address`, for the query type `kind`.
 
-    An IP address yields an A or AAAA record if `kind` allows that record. A host name yields a
-    CNAME record, followed by the host name's records in `known`.
+    An IPv4 address yields an A record if `kind` is in `_FOR_IPV4`, and an IPv6 address yields an
+    AAAA record if `kind` is in `_FOR_IPV6`. A host name yields a CNAME record, followed by the host
+    name's records in `known`.
     """
     if not is_ip(address):
         target = rooted(address)

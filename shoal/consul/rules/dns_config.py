@@ -29,7 +29,7 @@ class DnsConfig:
         node_ttl: Seconds for which clients may cache answers about nodes.
         service_ttl: The TTL in seconds of answers about services. Each key is a service name, a
             prefix followed by `*`, or `*` alone.
-        only_passing: Whether answers also omit instances that have a check in the warning state.
+        only_passing: Whether answers omit instances that have a check in the warning state.
             Instances with a critical check are always omitted.
         enable_truncate: Whether the TC flag is set in a truncated answer. A truncated answer with a
             CNAME record has the flag regardless of this setting.

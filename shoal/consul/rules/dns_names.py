@@ -1,7 +1,7 @@
 """Parses DNS names into lookups of nodes, services, prepared queries and addresses.
 
-The following forms may precede the Consul domain. DC is a datacenter, and HEX is an IP address in
-hexadecimal.
+A name consists of one of the following forms, followed by the Consul domain. DC is a datacenter,
+and HEX is an IP address in hexadecimal.
 
 NODE.node[.DC]              the name of a node may contain dots
 [TAG.]NAME.service[.DC]     a tag may also contain dots
@@ -135,7 +135,7 @@ def to_hex(address: str) -> str:
 
 
 def _reversed(name: str) -> str:
-    """Return the address in a reverse-lookup (`arpa`) name; "" if the name is incomplete.
+    """Return the address in a reverse-lookup (`arpa`) name; "" if the name is invalid.
 
     >>> _reversed("1.0.0.10.in-addr.arpa.")
     '10.0.0.1'

@@ -5,10 +5,11 @@
            | SEL "is" ["not"] "empty" | SEL ["not"] "matches" VALUE
     SEL   := NAME ("." NAME | "[" STRING "]")*
 
-A `Fields` value maps each field of a response to the field's type. If a selector passes through a
-list of records, the comparison is true if it is true for any record in the list. If a selector
-names a key that a map lacks, comparisons with `==`, `in`, `contains` and `is not empty` are false,
-and comparisons with all other operators are true.
+SEL is a selector: the path to a field, such as `Service.Port`. The `Fields` type describes the
+fields that a selector can name. If a selector passes through a list of records, the comparison is
+true if it is true for any record in the list. If a selector names a key that a map lacks,
+comparisons with `==`, `in`, `contains` and `is not empty` are false, and comparisons with all other
+operators are true.
 
 Source: hashicorp/go-bexpr.
 """
@@ -217,7 +218,7 @@ class _Parser:
         return FilterError(f"1:{at + 1} ({at}): no match found")
 
     def _test(self, operator: str, selector: list[str], value: str) -> Test:
-        """Return a predicate that applies `operator` to the field at `selector` and to `value`."""
+        """Return a predicate that uses `operator` to compare the selected field with `value`."""
         name = ".".join(selector)
         kind, steps = _resolve(self._fields, selector)
         if operator not in _operators(kind):

@@ -1,8 +1,8 @@
 """Parses Consul's ACL rules.
 
-Rules for unknown resource types are ignored, as in Consul, although the ACL parser of `kvstore`
-rejects such rules. Rules are case-insensitive, except for labels such as key prefixes and service
-names.
+Like Consul, this parser ignores rules for unknown resource types. The ACL parser in `kvstore` is
+stricter, and rejects such rules. Rules are case-insensitive, except for labels such as key prefixes
+and service names.
 
 Source: Consul acl/policy.go, acl/policy_authorizer.go.
 """
@@ -175,7 +175,7 @@ def translate(text: str) -> str:
 
 
 def identity_rules(service: str = "", node: str = "") -> tuple[Rule, ...]:
-    """Return the rules of a service identity or a node identity."""
+    """Return the ACL rules that a Consul service identity or node identity implies."""
     read, write = Level.READ, Level.WRITE
     if service:
         own = (Rule("service", name, write) for name in (service, f"{service}-sidecar-proxy"))

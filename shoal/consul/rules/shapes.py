@@ -50,7 +50,7 @@ Kind: TypeAlias = Callable[[Any, str], Any]
 
 
 def load(body: bytes) -> Any:
-    """Return the first JSON value in a body, and ignore any trailing data.
+    """Return the first JSON value in `body`, and ignore any trailing data.
 
     Raises:
         Malformed: `body` does not begin with a JSON value.
