@@ -133,7 +133,7 @@ def keyring_file(settings: Settings, pool: str) -> Path | None:
 
 
 def consensus(settings: Settings) -> raft.Config:
-    """Return the Raft configuration, with timeouts scaled by `raft_multiplier`.
+    """Return the Raft settings, with timeouts scaled by `raft_multiplier`.
 
     The election timeout is 0.25 s times the multiplier, but at least 1 s. Shoal does not use
     Consul's longer timeouts. With those timeouts and the default multiplier of 5, a leader failure

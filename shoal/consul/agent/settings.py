@@ -28,8 +28,8 @@ class Settings:
         bootstrap_expect: The number of servers needed to bootstrap; 0 to only join a cluster.
         data_dir: The data directory; None only in `dev_mode`.
         bind_addr: The address to listen on for other agents.
-        advertise_addr: The address to announce to other agents; "" for `bind_addr`, or for the
-            host's address if `bind_addr` is a wildcard.
+        advertise_addr: The address to announce to other agents. If "", the agent announces
+            `bind_addr`, or the host's own address if `bind_addr` is a wildcard.
         serf_lan_addr: The LAN gossip address, which must be "" or equal to `bind_addr`.
         serf_wan_addr: The WAN gossip address; "" for `bind_addr`.
         serf_lan_allowed: The networks whose members may join LAN gossip; () for all.
@@ -60,7 +60,8 @@ class Settings:
         tagged_addresses: The node's other addresses in the catalog: "lan", "wan", ...
         pid_file: A file for the agent's process ID.
         log_level: The minimum level of log lines to print.
-        log_file: A file that also receives the log, or a directory for one; "" for none.
+        log_file: The path of a log file, or of a directory in which to create log files; "" for no
+            log file. The log is still printed as well.
         log_rotate_bytes: The size at which a new log file is started; 0 for no limit.
         log_rotate_duration: Seconds after which a new log file is started; 0 for no limit.
         log_rotate_max_files: How many old log files to keep; 0 for all, -1 for none.
@@ -102,8 +103,8 @@ class Settings:
             and OPTIONS; () for all.
         http_response_headers: Additional headers for all responses.
         acl_down_policy: The policy that applies while ACL tokens cannot be looked up: "allow",
-            "deny", "extend-cache" or "async-cache". With the last two, a client agent keeps using
-            cached permissions.
+            "deny", "extend-cache" or "async-cache". With "extend-cache" or "async-cache", a client
+            agent keeps using cached permissions.
         translate_wan_addrs: Whether responses about other datacenters use WAN addresses.
         ui: Whether to serve the web UI.
         ca_file: The CA certificate file for verifying the certificates of peers and clients.
