@@ -10,7 +10,8 @@ and the new version of a record. Deleting dependent records, such as a node's se
 needs no additional permission.
 
 Deviation from Consul: Shoal requires permission for both the old and the new name of a renamed
-node. Consul checks only the new name, so a Consul client can replace any node whose ID it knows.
+node. Consul checks only the new name. In Consul, a client with write permission for the new name
+can therefore replace another node by registering that node's ID.
 
 Source: Consul agent/consul/state/catalog.go.
 """
@@ -212,7 +213,8 @@ def _need(state: Draft, kind: str, *names: str) -> None:
 def _need_either(state: Draft, node: str, service: str) -> None:
     """Reject a request that has write permission on neither `node` nor `service`.
 
-    If `service` is "", only the permission on `node` counts.
+    If `service` is "", only the permission on `node` counts. Nothing is checked unless
+    `state.checks_records` is true.
     """
     record = find_node(state, node)
     name = node if record is None else record["Node"]
@@ -251,7 +253,10 @@ def _weights(given: Record | None) -> Record:
 
 
 def _check_name(state: Draft, node: Record, whose: str, *, may_adopt: bool) -> None:
-    """Reject a node whose name belongs to a live node with a different ID."""
+    """Reject a node whose name belongs to a live node with a different ID.
+
+    If `may_adopt` is true, `node` may take over the name of a live node that has no ID.
+    """
     known = find_node(state, node["Node"])
     if known is None or known["ID"].lower() == node["ID"].lower():
         return
@@ -277,7 +282,7 @@ def _by_name(check: Record) -> tuple[str, ...]:
 
 
 def _index_by_name(state: Draft, check: Record) -> None:
-    """Update a check's entry in the index `named`, which finds checks by service name."""
+    """Add, move or remove a check's entry in the secondary index `named` (see `_by_name`)."""
     old = state.record("checks", check["Node"].lower(), check["CheckID"])
     if old is not None and _by_name(old) != _by_name(check):
         state.delete(*_by_name(old))
@@ -288,9 +293,10 @@ def _index_by_name(state: Draft, check: Record) -> None:
 
 
 def _touch_services(state: Draft, node: str) -> None:
-    """Update the last-change index of each service of a node, at most once per commit.
+    """Update the last-change index of each service of a node.
 
-    A service that is written later in the same commit updates its own index.
+    Repeated calls for the same node have no effect until the next `state.commit()`. If a service is
+    written in the meantime, `put_service` updates that service's index.
     """
     if state.begins("touching services", node.lower()):
         for service in services_of(state, node):

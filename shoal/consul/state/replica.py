@@ -136,9 +136,9 @@ class ConsulReplica(Replica):
     def skip_to(self, index: int) -> None:
         """Advance the replica's applied index to `index`, and record it as the recovery index.
 
-        This method is called when a cluster is recovered from one server. Every later read reports
-        an index of at least `index`, so a blocking query with an index from before the recovery
-        returns immediately.
+        This method is called when a cluster is recovered from one server. After a snapshot of the
+        resulting state is restored, every read reports an index of at least `index`. A blocking
+        query with an index from before the recovery therefore returns immediately.
         """
         super().skip_to(index - 1)
         self.store.apply(Put(_RECOVERED, b"\x80"), index=index)  # an empty record
