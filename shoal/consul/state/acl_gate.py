@@ -1,13 +1,13 @@
 """Delays requests until the replicated ACL settings are as strict as the local configuration.
 
-Permissions are checked against ACL settings in the replicated state, which the leader writes after
-its election. Until that write is applied, the state has no ACL settings, or has the settings from
-before the servers restarted with a new configuration. Each server has its own `AclGate`, which
-controls which reads and proposals the server accepts. The gate never affects how a log entry is
-applied.
+Permissions are checked against ACL settings in the replicated state. The leader writes those
+settings after its election. Until that write is applied, the state has no ACL settings, or has the
+settings from before the servers restarted with a new configuration. Each server has its own
+`AclGate`, which controls which reads and proposals the server accepts. The gate never affects how a
+log entry is applied.
 
-Raft status reads and requests with the servers' internal token are not delayed. A delayed request
-fails after a timeout.
+A delayed request fails after a timeout. A request is not delayed if it only reads the Raft status,
+or if it carries the servers' internal token.
 """
 
 from __future__ import annotations
@@ -33,8 +33,8 @@ class AclGate:
         denies: Whether `acl.default_policy` is "deny".
         key_list_policy: The setting `acl.enable_key_list_policy`.
         has_caught_up: Whether the server has applied every entry that was committed before the
-            server started. Until then, a write could be checked against weaker settings that are
-            still in the log.
+            server started. Until then, an unapplied entry may hold weaker ACL settings, and a new
+            write would be checked against those settings.
     """
 
     enabled: bool = False

@@ -38,7 +38,7 @@ def _need_write(state: Draft) -> None:
 
 
 def put_method(state: Draft, method: Record) -> Record:
-    """Write an auth method, and return the stored record."""
+    """Write an auth method, and return the stored auth method in the response format."""
     _need_write(state)
     name, ttl = method["Name"], method["MaxTokenTTL"]
     check_name(name)

@@ -98,7 +98,8 @@ class Draft(Reader):
         """Mark a table or service as changed by this write, so that its blocking queries return.
 
         `names` is a table name, or `SERVICE` and a service name. The last-change index of that
-        table or service becomes this write's index.
+        table or service becomes this write's index. `ACL` and `VANISHED` can be passed like table
+        names.
         """
         key = path("changed", *names)
         self._touched[key] = None
@@ -117,8 +118,8 @@ class Draft(Reader):
     def begins(self, *names: str) -> bool:
         """Return True for the first call with these `names` since the last commit, else False.
 
-        `names` identifies a task that is needed only once per commit, even if many records change.
-        The caller skips the task if the result is False.
+        `names` identifies work that is needed only once per commit, even if many records change.
+        The caller skips that work if the result is False.
         """
         is_first = names not in self._begun
         self._begun.add(names)
@@ -195,7 +196,7 @@ class Draft(Reader):
         return self.store.count(prefix) > sum(self.store.get(key) is not None for key in written)
 
     def _written_below(self, prefix: str) -> dict[str, bytes | None]:
-        """Return the pending changes to the keys in the directory `prefix`."""
+        """Return the pending changes to the keys under `prefix`, which must end with "/"."""
         keys = self._below.get(prefix, ())
         return {key: self._written[key] for key in keys if key in self._written}
 

@@ -25,12 +25,12 @@ from shoal.consul.state.tree import Record
 
 
 def node(state: Reader, name: str) -> Found:
-    """Return the checks of a node."""
+    """Return the checks of a node, omitting the checks that the request may not read."""
     return state.found([*map(tagged, readable(state, checks_of(state, name)))], "checks")
 
 
 def checks(state: Reader, name: str, meta: dict[str, str], near: str) -> Found:
-    """Return the health checks of the service `name`, on the nodes that match `meta`."""
+    """Return the health checks of the service `name`, on nodes whose metadata contains `meta`."""
     checks_at = cache(partial(checks_by_service, state))
     shown = [
         tagged(check)
