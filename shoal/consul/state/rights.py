@@ -67,7 +67,8 @@ class TokenAccess:
     def may_name(self, key: str) -> bool:  # noqa: ARG002
         """Return whether a request may refer to `key`; always True for this class.
 
-        The wrapper class `Asked` returns False for the keys of internal records.
+        `Asked` in access.py, which wraps a token's permissions, returns False for the hidden keys
+        that store internal records.
         """
         return True
 

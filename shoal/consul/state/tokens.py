@@ -74,7 +74,9 @@ EMPTY: Final[Record] = {
 
 
 def establish(state: Draft, settings: Record, master: Record | None) -> str:
-    """Store the ACL settings after a leader election; return the servers' internal secret ID.
+    """Store the ACL settings after a leader election.
+
+    Return the secret ID of the servers' internal token.
 
     If ACLs are enabled, also create any missing built-in records: the global management policy, the
     anonymous token and the configured management token.
@@ -83,8 +85,8 @@ def establish(state: Draft, settings: Record, master: Record | None) -> str:
         state: The replicated state, including this call's uncommitted changes.
         settings: The ACL settings. `Secret` is a new secret for the servers' internal token, and is
             used only if no secret is stored yet. `CoverRecords` enables permission checks for each
-            record, and is set once all servers support such checks. `Primary` names the primary
-            datacenter.
+            record, and is set when all servers support such checks. In a secondary datacenter,
+            `Primary` names the primary datacenter.
         master: The `AccessorID` and `SecretID` of the configured management token, or None.
     """
     known = state.record("settings", ACL)
@@ -129,9 +131,8 @@ def bootstrap(state: Draft, accessor: str, secret: str, reset: int) -> Record:
         reset: The reset index in the file `acl-bootstrap-reset`, which an operator writes to allow
             another bootstrap; 0 if there is no file. The reset index must equal the index of the
             previous bootstrap. Any client could guess that index, so a reset also needs a token
-            with ACL write permission, such as the servers' internal token. The permission is
-            checked only once all servers support per-record permission checks
-            (`state.checks_records`).
+            with ACL write permission, such as the servers' internal token. The permission is not
+            checked until all servers support per-record permission checks (`state.checks_records`).
     """
     if primary := primary_of(state):
         raise denied(f"the first token is made in the primary datacenter, {primary}")
@@ -305,7 +306,7 @@ def expired(state: Reader) -> Found:
 def _rules(record: Record | None) -> Record:
     """Return a dictionary with a legacy token's `Rules` field, or {} if there are no rules.
 
-    Responses for a single token include this field, but token lists do not.
+    Only the response to a read of a single token includes this field.
     """
     return {"Rules": record["Rules"]} if record and record["Rules"] else {}
 

@@ -1,9 +1,9 @@
 """A client agent's access to other datacenters, relayed by the servers of the local datacenter.
 
-The local server only forwards messages. The client agent itself opens a Raft client session in the
-remote datacenter, and the remote servers use that session to deduplicate retried writes. A write is
-therefore executed at most once, even if the agent retries after a lost message. Servers discover
-each other through the WAN pool; see `pool`.
+For reads and writes, the local server only forwards messages. The client agent itself opens a Raft
+client session in the remote datacenter, and the remote servers use that session to deduplicate
+retried writes. A write is therefore executed at most once, even if the agent retries after a lost
+message. Servers discover each other through the WAN pool; see `pool`.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class WanClient:
         return self._coordinates.get(name, {})
 
     def requests(self, datacenter: str) -> StoreClient:
-        """Return the client that sends requests to the servers of `datacenter`, via a relay."""
+        """Return the client that sends requests to `datacenter` through a local server."""
         if datacenter not in self._requests:
             self._requests[datacenter] = _DistantRequests(
                 self, datacenter, self._node.name, self._patience

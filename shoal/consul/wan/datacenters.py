@@ -63,8 +63,8 @@ class Datacenters:
         settings: The agent's settings.
         node: The agent's cluster node in the local datacenter.
         link: The client for the local datacenter's state.
-        pool: The WAN pool on a server, or the `WanClient` on a client agent; None if WAN gossip is
-            disabled.
+        pool: The WAN pool on a server, or the `WanClient` on a client agent; None on a server that
+            has WAN gossip disabled.
     """
 
     def __init__(
