@@ -74,7 +74,11 @@ class Relay:
         return answers.Refused("no path to the requested datacenter")
 
     def _may(self, token: str, resource: str, name: str, level: Level) -> bool:
-        """Return whether a token has a permission in the local datacenter."""
+        """Return whether a token has a permission in the local datacenter.
+
+        The result is False until the stored ACL settings are as strict as this server's
+        configuration.
+        """
         replica = self.node.replica_here
         assert replica is not None, "only servers have a relay"
         try:
@@ -121,8 +125,9 @@ class Relay:
     ) -> Answer:
         """Apply `change` to the members' gossip keyrings, or list the keys if `change` is None.
 
-        The ACL token `token` needs the `keyring` permission. If `pool` is None, only the local LAN
-        pool is covered.
+        The ACL token `token` needs the `keyring` permission. The operation applies to the WAN pool
+        and to every datacenter's LAN pool. If `pool` is None, it applies only to the local LAN
+        pool.
         """
         if not self._may(token, "keyring", "", READ if change is None else WRITE):
             return _DENIED

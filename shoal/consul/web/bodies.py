@@ -4,6 +4,8 @@ A body's timeout is `TIME` seconds, plus one second for each `RATE` bytes receiv
 incomplete bodies together exceed `SIZE_MAX` bytes, the oldest body is aborted. A body that is sent
 without pauses is rarely aborted, because such a body is normally complete before it becomes the
 oldest. A body whose own size limit is above `SIZE_MAX`, such as a snapshot, may grow to that limit.
+However, `SIZE_MAX` applies again whenever part of a body with a smaller limit is read, so the large
+body may then be aborted.
 """
 
 from __future__ import annotations

@@ -64,8 +64,8 @@ class Checks:
     Attributes:
         by_state: Whether a read or write function of the `state` package was called. Those
             functions check permissions themselves.
-        rights: The permission objects that endpoints have obtained. Each object records whether the
-            endpoint used the object to check a permission.
+        rights: The `Access` objects that `watched` has returned to the endpoint. Each object
+            records whether the endpoint used the object to check a permission.
     """
 
     by_state: bool = False
@@ -166,7 +166,7 @@ class Request:
 
     @property
     def datacenter(self) -> str:
-        """The datacenter that the request is for, "" for the local datacenter."""
+        """The value of `?dc=`, or "" if the request names no datacenter."""
         return self.get("dc")
 
     def at(self, datacenter: str) -> Request:

@@ -330,7 +330,7 @@ class HttpServer:
 
 
 async def _compress(body: bytes, shared: JsonBody | None) -> bytes:
-    """Return `body` in gzip format, reusing or storing the result in `shared` if given."""
+    """Return `body` in gzip format; if `shared` is given, cache the result in `shared.gzipped`."""
     if shared is not None and shared.gzipped is not None:
         return shared.gzipped
     compress = partial(gzip.compress, body, 1)
