@@ -298,7 +298,8 @@ class Cluster:
     def _is_in_sync(self, raft_id: str) -> bool:
         """Return whether a learner has replicated enough of the leader's log to be promoted.
 
-        Only the leader tracks that progress. A follower returns True for every Raft learner.
+        Only the leader tracks that progress. On any other server, the result is True for every
+        learner in the Raft configuration.
         """
         status = self._backend.node.raft.status()
         if raft_id not in status.configuration.learners:

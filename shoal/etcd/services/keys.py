@@ -93,9 +93,9 @@ class Keys:
     def _admit(self, name: str, size: int, operations: int) -> str:
         """Reject a request that exceeds this server's limits on size or number of operations.
 
-        Return the method name for the log entry. If the request exceeds etcd's default limits and
-        all servers support such requests, the result is `LARGE + name`. Otherwise the result is
-        `name`.
+        Return the method name under which to run the request, which is normally `name`. The name
+        gets the prefix `LARGE` if the request exceeds etcd's default limits and all servers support
+        such requests.
         """
         size = size and size + LOG_OVERHEAD
         if operations > self._limits[0]:

@@ -1,9 +1,10 @@
 """Serves large range reads in steps, so that they do not block the event loop or Raft heartbeats.
 
 The replica first runs the request with `count_only`, which checks the request and the user's
-permissions. A read in ascending key order then selects its key-value records in pages, all at the
-same revision. A read in any other order selects its records in one step, and so does a read with a
-limit at the current revision. The selected records are then encoded in small batches.
+permissions. The key-value records are then normally selected in pages, all at the same revision.
+The records are selected in one step if they are not wanted in ascending key order, or if the
+request reads the current revision and has a limit. The selected records are then encoded in small
+batches.
 """
 
 from __future__ import annotations
@@ -185,9 +186,10 @@ class _Deferred:
 
 
 def _defer(backend: Backend, request: Any, *, in_pages: bool) -> _Deferred | None:
-    """Change a range request to `count_only` if its keys can be read separately.
+    """Split a range request into a count-only request and a later read of the keys.
 
-    Return the `_Deferred` that reads the keys, or None if `request` was left unchanged.
+    Set `count_only` in `request`, and return the `_Deferred` that reads the keys. Return None and
+    leave `request` unchanged if it is already count-only, or if its limit applies before sorting.
     """
     wanted = translation.range_request(request)
     if wanted.count_only or sorts_first_keys_only(wanted):

@@ -28,7 +28,7 @@ _FOR_LEARNERS: Final = ("/Status", "/Snapshot")
 
 
 class LeaderGuard:
-    """Rejects calls that require a leader while no leader is known.
+    """While no leader is known, rejects the calls that require a leader.
 
     On a learner, the guard also rejects most other calls.
 

@@ -3,7 +3,8 @@
 Each contender writes a key whose prefix is the name of the lock or election. The key is attached to
 the contender's lease. The owner of the oldest key holds the lock or is the leader. Every other
 contender waits for the deletion of the key that was created just before its own key. Clients that
-implement the same recipe themselves, such as `etcdctl lock`, therefore interoperate.
+implement the same recipe themselves, such as `etcdctl lock`, can therefore share a lock or an
+election with clients of these services.
 
 Source: etcd client/v3/concurrency, server/etcdserver/api/{v3lock,v3election}.
 """

@@ -103,8 +103,9 @@ class Reflection:
     def _file(self, package: str, described: Any) -> FileDescriptorProto:
         """Return the descriptor of the `.proto` file that declares the services of `package`.
 
-        `described` is the descriptor of the file that defines a service's messages, and is
-        registered too. If `package` has no file yet, create a file that only imports `described`.
+        `described` is the descriptor of the file that defines a service's messages. This method
+        makes that file available to reflection clients. If `package` has no file yet, the method
+        creates an empty file that imports `described`.
         """
         self._include(described)
         name = f"{package}.proto"

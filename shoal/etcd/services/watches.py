@@ -149,7 +149,7 @@ class _WatchCall:
         self._wakeup.set()
 
     async def _read(self) -> None:
-        """Process the client's requests to create watches, cancel watches and report progress."""
+        """Process the client's create, cancel and progress requests."""
         call, stream, fragmented = self._call, self.stream, self._fragmented
         try:
             async for data in call.messages():
