@@ -75,7 +75,7 @@ class Keepalive:
 
 @frozen(kw_only=True)
 class Settings:
-    """The settings of one server, named after etcd's flags.
+    """The settings of one server. Most attributes are named after etcd's flags.
 
     Attributes:
         initial_cluster: The peer URLs of each initial cluster member, by member name.
@@ -360,7 +360,7 @@ def read_cluster(text: str) -> dict[str, tuple[Url, ...]]:
 
 
 def _seconds(texts: Mapping[str, str], flag: str) -> float:
-    """Return the value of the duration flag `flag`, such as `10m`, in seconds."""
+    """Parse the value of `flag` as a duration, such as `10m`; return the result in seconds."""
     try:
         seconds = parse_duration(texts[flag]) / SECOND
     except ValueError:

@@ -71,7 +71,7 @@ def refuse_foreign(directory: Path) -> None:
 def prepare(snapshot: Path, directory: Path, *, bump_revision: int = 0) -> str:
     """Convert a snapshot to a staging file, from which a server in `directory` restores its state.
 
-    Return a summary for the user, which contains the number of keys and the revision.
+    Return a message for the user that gives the number of keys and the revision.
 
     The restored cluster avoids the lease IDs that the old cluster generated after the snapshot was
     saved, because clients may still hold those IDs. As with `etcdutl snapshot restore`, the
@@ -161,8 +161,8 @@ def _is_new(backend: Backend) -> bool:
     """Return whether the cluster still has its initial, empty state.
 
     Revision 1 does not prove that the state is new, because a restored snapshot without keys can
-    also have revision 1. The applied index distinguishes the two cases: `prepare` raises the
-    applied index of a restored state to at least `MARGIN`.
+    also have revision 1. This function therefore also checks the applied index, which `prepare`
+    sets to at least `MARGIN` in a restored state.
     """
     return backend.etcd.revision == 1 and backend.etcd.store.applied_index < MARGIN
 

@@ -1,4 +1,4 @@
-"""Membership changes by operators, and alarms; both are replicated through the log.
+"""The replicated requests for membership changes, alarms, checksums and downgrades.
 
 This module records membership requests in the replicated state, but does not change the Raft
 configuration. The actual list of servers comes from gossip and from the Raft configuration. Each
