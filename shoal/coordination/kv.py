@@ -52,8 +52,8 @@ class KeyValueAPI:
         Args:
             key: The key.
             stale: Read from a single replica, which may be out of date. If this node is a server,
-                the node reads its own replica. A stale read needs no leader, unless the client is
-                connected to etcd.
+                the node reads its own replica. A stale read from a Shoal store works without a
+                leader, but a stale read from etcd does not.
         """
         return expect(await self._backend.read(Get(key), stale=stale), GetOk).entry
 

@@ -495,8 +495,8 @@ class MemberCore(Running):
         """Respond to a query that `events` delivered. A member can respond to a query only once.
 
         Raises:
-            Refused: The query has expired, this member has already responded, or `query` came from
-                another member's event stream. Also raised if the response is too large.
+            Refused: The query has expired, this member has already responded, or the response is
+                too large. Also raised if `query` came from the `events` of another `Member` object.
         """
         if not isinstance(query, QueryReceived):
             raise TypeError(f"query must be a QueryReceived from `events()`, not {query!r}")
