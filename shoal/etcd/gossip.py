@@ -111,7 +111,7 @@ class _Asking:
     async def ask(self, addresses: Sequence[Address]) -> bytes | None:
         """Request the gossip key from a peer, and return the key.
 
-        Return b"" if the peer has no key yet, and None if the peer does not respond.
+        Return b"" if the peer has no key yet, and None if the request fails at all `addresses`.
         """
         for address in addresses:
             try:

@@ -1,7 +1,8 @@
 """The server side of one HTTP/2 connection: frames, streams and limits on clients.
 
-The connection has no socket: the caller passes in received bytes, and outgoing bytes go to `write`.
-The connection's `Owner` is notified of requests, and responds through `sender`.
+A `Connection` has no socket. The caller passes in the received bytes, and supplies a callback that
+writes the outgoing bytes. The connection passes each request to an `Owner`, which responds through
+`Connection.sender`.
 
 A client can open at most `streams_max` concurrent streams, and can make the server buffer at most
 `stream_window` bytes of request data on each stream.
@@ -353,7 +354,7 @@ class Connection:
     # --- internals
 
     def _answer(self, data: bytes) -> None:
-        """Queue the response to a control frame.
+        """Queue a response to a SETTINGS or PING frame, or the rejection of a new stream.
 
         Raise `ConnectionFailed` if more than `UNREAD_MAX` such responses were queued while the
         socket's buffer was full.

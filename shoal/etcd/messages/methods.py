@@ -1,4 +1,4 @@
-"""The request and response message classes of each method."""
+"""The request and response message classes of each gRPC method."""
 
 from __future__ import annotations
 

@@ -128,7 +128,7 @@ class Backend:
         )
 
     def user(self, caller: Caller) -> str:
-        """Return the calling user's name; "" if there is none or authentication is disabled.
+        """Return the caller's user name; "" if the caller is anonymous or authentication is off.
 
         Raises:
             EtcdError: The caller's token is invalid.
@@ -142,7 +142,7 @@ class Backend:
         return lambda message, caller: self.change(name, message, caller)
 
     def administering(self, name: str) -> Respond:
-        """Return a handler that replicates each `name` request and waits for the local replica.
+        """Return a handler for the method `name` that replicates each request through the log.
 
         Before responding, the handler waits until this server has applied the request. If that wait
         times out, the handler still returns the response, because the request has succeeded.
@@ -245,7 +245,7 @@ class Backend:
                 self._acknowledged = 0
 
     async def do(self, method: str, caller: Caller, **fields: Any) -> Any:
-        """Replicate a `method` request built from `fields`, with the permissions of `caller`.
+        """Build a request for `method` from `fields`, and replicate it on behalf of `caller`.
 
         Return the parsed response message.
         """
