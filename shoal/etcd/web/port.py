@@ -33,8 +33,8 @@ class Port:
         methods: The gRPC methods by path.
         http: Serves the HTTP/1.1 connections.
         telemetry: Counts calls and bytes.
-        answer_soon: A function that schedules a call of a connection's `write_frames` method for
-            the end of the current event-loop iteration.
+        answer_soon: A function that schedules a call of a connection's `write_frames` method, so
+            that several responses can share one socket write.
         settings: The server's settings, which specify each connection's limits and keepalive.
     """
 
