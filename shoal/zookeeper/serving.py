@@ -101,7 +101,7 @@ class Server(FrontendServer):
                     stack.callback((await serve_pages(page, *at)).close)
 
     async def _remove_initialize_file(self) -> None:
-        """Delete the file `initialize`, which permits a bootstrap, once the ensemble has data."""
+        """Wait until the ensemble has data, then delete the bootstrap marker file `initialize`."""
         await self.node.until(lambda: self.node.copy.index > 0)
         (self.settings.directory / "initialize").unlink(missing_ok=True)
 

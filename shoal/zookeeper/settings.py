@@ -62,8 +62,8 @@ class Member:
 
     Attributes:
         host: The server's host.
-        gossip: The first port in the `server.N` line, which is used for gossip.
-        store: The second port in the `server.N` line, which is used for Raft.
+        gossip: The gossip port, which is the first port in the `server.N` line.
+        store: The Raft port, which is the second port in the `server.N` line.
         votes: True for a participant, which is a Raft voter; False for an observer.
         client: The server's client address, if its `server.N` line has one.
     """
@@ -121,27 +121,27 @@ class Settings:
             session timeout.
         per_host, per_port: The maximum number of connections from one client IP address, and the
             maximum number of connections to one client port.
-        outstanding_max: The number of queued requests above which the server stops reading from
-            connections that have queued requests.
+        outstanding_max: The limit on the total number of queued requests. Above this limit, the
+            server stops reading from each connection that has a queued request.
         packet: The maximum size of a request, in bytes.
         keepalive: Whether client connections use TCP keepalive.
         words: The allowed four-letter commands.
-        number: The server's ID, from the file `myid`. A standalone server needs no such file: its
-            ID is then the N of its only `server.N` line. Without `server.N` lines, the ID is 0.
+        number: The server's ID, from the file `myid`. If a standalone server has no such file, its
+            ID is the N of its only `server.N` line. Without `server.N` lines, the ID is 0.
         members: The servers of the ensemble, by the N of their `server.N` lines; empty for a
             standalone server.
         listens_everywhere: Whether to listen for peers on all addresses (`quorumListenOnAllIPs`).
         quorum_tls: The TLS settings between servers, or None.
         security: The settings for authentication and authorization.
         snapshot_count: The usual number of log entries between two snapshots (`snapCount`), or 0
-            for the default. Large entries can cause an earlier snapshot, and a large tree a later
-            one.
+            for the default. Large entries can cause an earlier snapshot, and a large tree can delay
+            a snapshot.
         allows_ttl: Whether TTL nodes can be created.
         container_interval, containers_per_minute: The interval between checks for empty containers
             and expired TTL nodes, and the maximum deletions per minute.
         enforces_quotas: Whether writes beyond a hard quota are rejected.
         metrics, admin: The addresses of the Prometheus endpoint and the admin server, or None.
-        command_url: The path of the admin server's commands.
+        command_url: The URL path under which the admin server serves its commands.
         ignored: The ZooKeeper settings in the configuration that this server does not use.
         warnings: Messages to log at startup.
     """

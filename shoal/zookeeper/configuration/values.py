@@ -147,8 +147,8 @@ class Values:
     def number(self, key: str, default: int, *, least: int = -1) -> int:
         """Return the setting `key` as an integer, or `default` if the key is absent.
 
-        A value below `least` raises `ConfigurationError`. If `least` permits -1, that value also
-        gives `default`.
+        A value below `least` raises `ConfigurationError`. If `least` is -1 or lower, a setting of
+        -1 also returns `default`.
         """
         text = self.text(key)
         value = parse_int(key, text) if text else default

@@ -219,7 +219,7 @@ def _follows(zxid: int, previous: int) -> bool:
 
 
 def _transactions(path: Path, report: list[str]) -> Iterator[tuple[Transaction, Reader]]:
-    """Yield the header of each transaction in a log file, and a reader for its other fields.
+    """For each transaction in a log file, yield its header and a reader for the remaining fields.
 
     Zero padding at the end is ignored. A torn final write adds a warning to `report`.
     """
@@ -246,7 +246,11 @@ def _transactions(path: Path, report: list[str]) -> Iterator[tuple[Transaction, 
 
 
 def _has_record(data: bytes, start: int, end: int) -> bool:
-    """Return whether `data[start:end]` ends with a valid record, which rules out a torn write."""
+    """Return whether `data[start:end]` ends with a valid record.
+
+    A torn write can damage only the last record of a file. If a valid record follows a damaged
+    record, the file is therefore corrupt.
+    """
     for match in re.compile(rb"(?=\0\0\0\0(....)(....))", re.DOTALL).finditer(data, start, end):
         body = match.start() + 12
         if body + int.from_bytes(match[2], "big") + 1 == end and body + 1 < end:

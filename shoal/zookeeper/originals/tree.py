@@ -118,7 +118,7 @@ class Tree:
             self.digest = None
 
     def read_digest(self, fields: Reader) -> None:
-        """Set `self.digest` to the digest in `fields`, or to None if its version is unknown."""
+        """Read a digest from `fields` into `self.digest`; an unknown digest version gives None."""
         version, digest = fields.int(), fields.long()
         self.digest = digest if version == _DIGEST_VERSION else None
 

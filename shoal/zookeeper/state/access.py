@@ -65,7 +65,7 @@ class _Stored(NamedTuple):
 
 
 def digest_of(credentials: bytes, algorithm: str = "sha1") -> str:
-    """Return the ID of `user:password` in the scheme "digest".
+    """Return the ACL ID that the "digest" scheme derives from `user:password` credentials.
 
     >>> digest_of(b"super:secret")
     'super:lK75jTNcA+U9vtVEw5vB51mj/w4='
@@ -119,7 +119,10 @@ def is_valid(entry: Entry) -> bool:
 
 
 def allows(acl: Iterable[Entry], permission: int, identities: Identities) -> bool:
-    """Return whether `acl` grants any bit of `permission` to a client with `identities`."""
+    """Return whether `acl` grants `permission` to a client with `identities`.
+
+    `permission` is a bit mask. If several bits are set, any one of those permissions is enough.
+    """
     return SUPER in identities or any(
         entry.permissions & permission and _matches(entry, identities) for entry in acl
     )
@@ -244,9 +247,8 @@ class Permits:
         changes: The requests.
         allows_ttl: Whether nodes with a time to live may be created.
         is_current: False to replay an entry with the rules of state format version 1. Under those
-            rules, system znodes can be deleted. In addition, when the transaction creates a
-            sequential znode, its later requests are checked as if the znode's path had no sequence
-            number.
+            rules, system znodes can be deleted. In addition, after a request creates a sequential
+            znode, the remaining requests are checked as if the znode's path had no sequence number.
 
     Attributes:
         aversions: For each checked request, the ACL version of the znode that the request targets.
