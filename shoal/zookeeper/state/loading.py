@@ -66,7 +66,7 @@ Row: TypeAlias = tuple[str, bytes | None, int, int, int, int, int, Iterable[tupl
 
 
 def load(store: Store, lists: AccessLists, rows: Iterable[Row]) -> int:
-    """Apply a log entry with which Shoal 0.1 imported znodes; return the number of znodes."""
+    """Apply an import log entry that Shoal 0.1 wrote; return the number of imported znodes."""
     operations: list[Operation] = []
     acls: dict[str, tuple[Entry, ...]] = {}
     zxid = store.state.newest + 1

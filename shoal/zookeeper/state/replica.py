@@ -1,19 +1,18 @@
 """One server's replica of the znode tree, which is updated by applying Raft log entries.
 
-Requests and snapshots are encoded as follows:
-
-    request    the entry type and the request's fields, in msgpack
-    snapshot   length of the header (8 bytes), the header in msgpack, `FrontendReplica`'s snapshot
+The payload of a log entry is the prefix byte `REQUEST`, followed by a msgpack array that holds the
+entry type and the entry's fields. A snapshot has three parts: the length of the header (8 bytes),
+the header in msgpack, and the snapshot of `FrontendReplica`.
 
 All servers must apply an entry identically, even during a rolling upgrade, and an old log must
 replay with the original results. The replicated state therefore has a format version. The version
 starts at 1, and the leader increases it with a `CONFIGURE` entry once every server supports a later
 version.
 
-Version 2 adds the entry type `WRITE`, which replaces `CHANGE`. `WRITE` rejects writes from an old
-connection of a session that has reconnected, rejects the deletion of system znodes such as
-`/zookeeper`, and allows znodes larger than the default `jute.maxbuffer`. Version 3 adds `BATCH`,
-which has the same effect as one `WRITE` for each of several connections.
+Version 2 adds the entry type `WRITE`, which replaces `CHANGE`. After a session reconnects, `WRITE`
+rejects writes from the session's old connection. `WRITE` also rejects the deletion of system znodes
+such as `/zookeeper`, and allows znodes larger than the default `jute.maxbuffer`. Version 3 adds
+`BATCH`, which has the same effect as one `WRITE` for each of several connections.
 """
 
 from __future__ import annotations
@@ -126,7 +125,10 @@ def encode_request(kind: int, *fields: object) -> bytes:
 
 
 def _attempt(handler: Callable[..., object], *arguments: object) -> object:
-    """Return the result of `handler`, or an error message if `handler` raises an exception."""
+    """Return the result of `handler`, or an error message if `handler` raises an exception.
+
+    A `MemoryError` is re-raised instead.
+    """
     try:
         return handler(*arguments)
     except MemoryError:
@@ -144,8 +146,8 @@ class ZookeeperReplica(FrontendReplica):
         responses: The cached responses to reads.
         version: The format version of the replicated state, from 1 to `VERSION`.
         passwords: The password of each open session.
-        attached: A callback that receives a session ID and a server's name after the session has
-            moved to that server.
+        attached: Called after a session has reconnected, with the session ID and the name of the
+            server that now has the session's connection.
         ended: Called with the ID of a session that has ended, or whose watches were lost because
             the replica restored a snapshot.
         identities_of: Returns the identities of a session that is connected to this server.
@@ -205,7 +207,7 @@ class ZookeeperReplica(FrontendReplica):
     # --- the log
 
     def run(self, request: bytes, now: int) -> bytes:
-        """Run a request; return the resulting zxid and the request's result, in msgpack."""
+        """Apply the request in a log entry; return the new zxid and the result, in msgpack."""
         answer = _attempt(self._dispatch, request, now)
         return bytes(msgpack.packb((self.store.applied_index, answer)))
 
@@ -303,8 +305,8 @@ class ZookeeperReplica(FrontendReplica):
         This method is called during disaster recovery, with an `index` above every zxid that the
         failed cluster has issued.
 
-        The sessions are closed because session expiry is the only way in which ZooKeeper's protocol
-        notifies clients that their watches are lost.
+        The sessions are closed so that each client sees its session expire, and therefore knows
+        that its watches are lost.
         """
         for session in tuple(self.passwords):
             self._close(self.store.clock - self.store.clock_offset, session)
@@ -342,7 +344,7 @@ class ZookeeperReplica(FrontendReplica):
         return results
 
     def _try_set(self, now: int, wall: int, request: bytes) -> tuple[int, int, bytes] | None:
-        """Try a fast path for a `setData` request; return its error code, zxid and response.
+        """Try to apply a `setData` request on a fast path; return `(error code, zxid, response)`.
 
         Return None, with nothing changed, if `_run_packet` must handle the request, for example
         because the znode has a non-default ACL.

@@ -87,7 +87,7 @@ class Reader:
             raise JuteError(str(error)) from None
 
     def vector(self, read: Callable[[], _T]) -> list[_T]:
-        """Read a vector of values, each of which must take at least one byte."""
+        """Read a vector by calling `read` for each element; `read` must consume at least a byte."""
         count = self.int()
         if count > len(self._data) - self._at:
             raise JuteError(

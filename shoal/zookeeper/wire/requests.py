@@ -119,10 +119,10 @@ class Change:
 
 
 def read_change(op: int, reader: Reader) -> Change:
-    """Read a request that changes or checks one node.
+    """Read the body of a create, `delete`, `setData` or `check` request with the opcode `op`.
 
     Raises:
-        ZookeeperError: The request type or the create mode is unknown.
+        ZookeeperError: `op` is any other opcode, or the create mode is unknown.
         JuteError: The request is truncated, or contains a string that is not valid UTF-8.
     """
     if op in CREATES:
@@ -172,7 +172,7 @@ def read_parts(reader: Reader) -> Iterator[int]:
 
 
 def pack_result(op: int, result: Result) -> bytes:
-    """Encode the response body for a successful request that changed or checked a znode."""
+    """Encode the response body for a successful create, `delete`, `setData` or `check` request."""
     if isinstance(result, CreateResult):
         return pack_text(result.path) + (b"" if op == Op.CREATE else pack_stat(result.stat))
     return pack_stat(result.stat) if isinstance(result, SetDataResult) else b""
