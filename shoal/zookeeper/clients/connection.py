@@ -1,9 +1,10 @@
 """Handles one client connection: performs the handshake, then processes requests in order.
 
-Reads and writes run without an asyncio task, except for a read that `freshness` delays. Consecutive
-write requests are replicated together, and any later request waits until the local replica has
-applied them. Responses and watch events are buffered, so that one system call can send several of
-them. The buffer is sent early if a response brings its size above `OUTPUT_SIZE_MAX` bytes.
+Reads and writes run without an asyncio task, except for a read that must wait for a pending write
+(see the `freshness` module). Consecutive write requests are replicated together, and any later
+request waits until the local replica has applied them. Responses and watch events are buffered, so
+that one system call can send several of them. The buffer is sent early if a response brings its
+size above `OUTPUT_SIZE_MAX` bytes.
 
 Source: ZooKeeper NIOServerCnxn.java, ZooKeeperServer.java (processConnectRequest, processPacket).
 """
@@ -111,7 +112,7 @@ class Connection(asyncio.Protocol):
     # --- the socket
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Register the new connection; close it if it exceeds `maxClientCnxns` or `maxCnxns`."""
+        """Register the new connection; close it if `maxClientCnxns` or `maxCnxns` is exceeded."""
         self._transport = transport
         sessions, settings, info = self._sessions, self._settings, transport.get_extra_info
         host, port = (info("peername") or ("::", 0))[:2]  # None if the client has already gone
@@ -132,7 +133,7 @@ class Connection(asyncio.Protocol):
             self._reject("too many connections", f"maxCnxns={settings.per_port}")
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
-        """Unregister the connection; its session remains open until the session timeout."""
+        """Unregister the connection, without closing its session."""
         sessions, session = self._sessions, self._grant.session
         sessions.ports[self._port] -= 1
         sessions.hosts[self._host] -= 1
@@ -214,10 +215,10 @@ class Connection(asyncio.Protocol):
     def _take(self, packet: bytes) -> None:
         """Handle one request.
 
-        A request that the local replica can serve normally gets an immediate response. The request
+        A read, a ping or an authentication request usually gets an immediate response. The request
         is queued instead if an earlier request is in progress, the socket is not writable, a
-        required authentication is missing, or `freshness` delays the read. All other kinds of
-        requests are queued.
+        required authentication is missing, or the read must wait for a pending write. All other
+        kinds of requests are queued.
         """
         self.traffic.ask()
         client = self._client
@@ -276,7 +277,7 @@ class Connection(asyncio.Protocol):
         return packet
 
     def _answer_next(self, asker: Asker) -> None:
-        """Respond to the next queued request, or start its write, `sync` or `closeSession`."""
+        """Respond to the next queued request; a write, `sync` or `closeSession` is only started."""
         xid, op = _HEAD.unpack_from(self._queue[0])
         self._sessions.heard(self._grant.session)  # a throttled client cannot ping
         if not self._authentication.is_sufficient and op != Op.AUTH:
@@ -299,10 +300,10 @@ class Connection(asyncio.Protocol):
             self._reject("unsupported request", "SASL" if op == Op.SASL else f"opcode {op}")
 
     def _delay_read(self) -> bool:
-        """Delay the next queued read if a write to its znode is pending; return whether it waits.
+        """Delay the next queued read if a write to its znode is pending; return True if delayed.
 
-        One wait covers all requests that are already queued. Otherwise, each pipelined read of a
-        frequently written znode would wait for another round of replication.
+        After this delay, the reads that are already queued are not delayed again. Otherwise, each
+        pipelined read of a frequently written znode would wait for another round of replication.
         """
         freshness = self._sessions.freshness
         if self._fresh_count or not (index := freshness.pending_write(self._queue[0], _HEAD.size)):

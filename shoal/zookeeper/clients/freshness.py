@@ -50,7 +50,8 @@ class Freshness:
 
         The result is 0 if the read should not wait. An entry matches if its payload contains the
         bytes of the znode's path, so a write to a child znode also matches. A false match only
-        delays the read.
+        delays the read. The search begins at the newest entry, and is limited by `ENTRIES_MAX` and
+        `SIZE_MAX`.
 
         Args:
             request: An encoded request that reads one znode.
@@ -76,7 +77,7 @@ class Freshness:
     async def wait_for(self, index: int, session_timeout: int) -> None:
         """Wait up to `DELAY_MAX` seconds for the local replica to apply the log entry `index`.
 
-        After a timeout, the delaying of reads is suspended until that entry is applied. A follower
+        After a timeout, no further reads are delayed until that entry has been applied. A follower
         that has no leader or has a stalled disk therefore keeps serving reads immediately.
 
         Args:

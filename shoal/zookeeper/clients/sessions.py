@@ -175,7 +175,7 @@ class Sessions:
     def log_rejection(self, client: Client, kind: str, detail: str) -> None:
         """Log why a connection is being closed.
 
-        Each `kind` of reason is logged at most once every `REJECTION_PAUSE` seconds.
+        For each value of `kind`, at most one line is logged every `REJECTION_PAUSE` seconds.
         """
         now = self._loop.time()
         if now - self._rejections_logged_at.get(kind, -math.inf) >= REJECTION_PAUSE:
@@ -192,9 +192,9 @@ class Sessions:
     async def wait_for_upgrade(self) -> None:
         """Wait until the replicated state has the latest format version that all servers support.
 
-        The wait lasts at most `UPGRADE_TIMEOUT` seconds, because the upgrade may never happen. For
-        example, this server may know which version a failed server supports, while the leader does
-        not. Only the leader can start the upgrade.
+        The wait lasts at most `UPGRADE_TIMEOUT` seconds, because the upgrade may never happen. Only
+        the leader can start the upgrade, and the leader may have less information than this server.
+        For example, the leader may not know which version a failed server supports.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(UPGRADE_TIMEOUT):
@@ -355,7 +355,10 @@ class Sessions:
         return task
 
     def _configure(self) -> None:
-        """On the leader, propose `CONFIGURE` if the state version or server list is outdated."""
+        """On the leader, propose an update if the format version or the server list is outdated.
+
+        Both values are part of the replicated state, and one `CONFIGURE` request updates both.
+        """
         if self.node.has_ended or not self.node.leads or self._configuring in self._proposals:
             return
         version, published = self.copy.version, self.copy.store.get(CONFIG_NODE)

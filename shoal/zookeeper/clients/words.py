@@ -24,7 +24,10 @@ _OPERATIONS: Final[dict[int, str]] = {
 
 
 def answer_word(figures: Figures, word: str) -> str:
-    """Return the response to the four-letter command `word`; "" if it is allowed but unknown."""
+    """Return the response to the four-letter command `word`.
+
+    The response is empty if `4lw.commands.whitelist` allows `word` but no such command exists.
+    """
     allowed = figures.settings.words
     if word not in allowed and "*" not in allowed:
         return f"{word} is not executed because it is not in the whitelist.\n"

@@ -63,9 +63,9 @@ class Write:
         identities: The client's `(scheme, ID)` pairs, for ACL checks.
         packets: The opcode and the body of each request.
         size: The total size of the requests and the identities, in bytes.
-        on_done: Called when the local replica has applied the requests, or when the write has
-            failed or was cancelled after being proposed. A failed or cancelled write may still have
-            been applied.
+        on_done: Called when the local replica has applied the requests, when the write has failed,
+            or when its Raft proposal is cancelled. A failed or cancelled write may still have been
+            applied.
         proposal: The pending Raft proposal, if this write has a log entry to itself; otherwise
             None.
     """

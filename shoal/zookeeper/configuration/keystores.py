@@ -44,7 +44,9 @@ class KeyStore:
     password: str = field(default="", repr=False)
 
     def read(self) -> tuple[PrivateKeyTypes | None, list[x509.Certificate]]:
-        """Return the private key, if any, and the certificates, with the key's certificate first.
+        """Return the private key, if any, and the certificates.
+
+        For PKCS12 and JKS, the key's certificate is first. For PEM, the order is the file's order.
 
         Raises:
             CannotStart: The file is missing or invalid, or the password is wrong.

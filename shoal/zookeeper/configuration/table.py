@@ -1,4 +1,4 @@
-"""Every setting of ZooKeeper 3.8 and 3.9, and how this server treats it.
+"""The settings of ZooKeeper 3.8 and 3.9, and how this server treats each setting.
 
 The configuration parser uses this table, and `docs/reference/zookeeper-settings.md` contains the
 same rows. Settings are listed under their `zoo.cfg` names. Where the administrator's guide uses
