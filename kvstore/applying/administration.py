@@ -50,11 +50,11 @@ def unknown(_state: State, command: Unknown) -> Refusal:
 
 
 def rebase(state: State, _command: Rebase) -> RebaseOk | Refusal:
-    """Set the clock offset so that the command's `now` maps to the current logical time.
+    """Set the clock offset so that the proposer's timestamp maps to the current logical time.
 
-    Logical time is the proposer's `now` plus this offset. A new leader proposes `Rebase` so that
-    logical time does not jump, even if the new leader's clock differs from the previous leader's
-    clock.
+    Logical time is that timestamp (`now` in `Store.apply`) plus the offset. A new leader proposes
+    `Rebase` so that logical time does not jump, even if the new leader's clock differs from the
+    previous leader's clock.
     """
     if state.now is None:
         return Malformed("now", "is missing")
@@ -147,9 +147,9 @@ def _set(
 ) -> Ok | Refusal:
     """Store a policy, role or token by calling `write`, or return a refusal.
 
-    The command is refused if `value` has the wrong type or the actor lacks permission. The command
-    is also refused if `value` has a reserved name, refers to an unknown policy or role, or has
-    another token's secret (see `Acl.problem`).
+    The command is refused if `value` has the wrong type or the client's token lacks permission. The
+    command is also refused if `value` has a reserved name, refers to an unknown policy or role, or
+    has another token's secret (see `Acl.problem`).
     """
     if type(value) is not wanted:
         return Malformed(field, f"must be a {wanted.__name__}")

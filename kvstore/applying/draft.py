@@ -165,7 +165,7 @@ class Draft:
         return sorted(found.items())
 
     def is_now(self, revision: int) -> bool:
-        """Return whether a read at `revision` sees the current state, with uncommitted writes."""
+        """Return whether a read at `revision` sees the current state, including draft writes."""
         if self._before:
             return revision == self.state.index
         return revision >= self.state.tree.revision
@@ -174,8 +174,8 @@ class Draft:
         """Return the index that a read reports for use in a later blocking query.
 
         If the transaction has written any key, the result is the store's newest revision.
-        Otherwise, the result is `index`, except that 0 ("do not block") becomes 1 once the store
-        has a revision.
+        Otherwise, the result is `index`. An `index` of 0 is replaced by 1 once the store has a
+        revision, because a query with index 0 does not block.
         """
         return self.state.newest if self._before else self.state.index_to_wait(index)
 

@@ -1,7 +1,8 @@
 """Validation of command fields.
 
-If a field is invalid, its check returns a refusal (an error result) that names the field. A log may
-contain invalid commands, so every replica runs these checks when it applies a command.
+If a field is invalid, its check returns a refusal (an error result) that names the field. The
+replicated log may contain invalid commands, so every replica runs these checks when it applies a
+command.
 """
 
 from __future__ import annotations

@@ -290,7 +290,7 @@ def unlock(writer: Writer, command: Unlock) -> UnlockOk | Refusal:
 
 
 def _put_refused(state: State, command: Put, old: Record | None) -> Refusal | None:
-    """Return a refusal if a `Put` has an invalid field or the actor lacks permission.
+    """Return a refusal if a `Put` has an invalid field or the client's token lacks permission.
 
     `keep_value` is also refused for an absent key. This function does not check `cas`,
     `if_version`, `owner` or `ttl`.
@@ -414,9 +414,10 @@ def _keep_fault(command: Create) -> Refusal | None:
 
 
 def _next_name(state: State, command: Create) -> tuple[str, int] | Refusal:
-    """Return the next sequential key and its number, or a refusal if access is denied.
+    """Return the next sequential key and its number.
 
-    In "counter" mode, a number is skipped if a key with that number already exists.
+    In "counter" mode, a number is skipped if a key with that number already exists. If the first
+    candidate key exists and the client may not write that key, return a refusal instead.
 
     Complexity: O(skipped numbers).
     """

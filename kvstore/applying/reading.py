@@ -1,10 +1,10 @@
 """The read commands `Get`, `Range`, `Count` and `Keys`, at current or past revisions.
 
 Each read is a function that changes nothing. Its arguments are the store's `State` (or a `Draft` in
-a transaction) and the command. If the actor may not read a key, `Get` is refused, whereas `Range`,
-`Count` and `Keys` omit the key. The result's `filtered` flag reports that keys were omitted, but is
-always false for the anonymous token. If `Config.list_needs_right` is set, these three commands are
-refused unless the actor has the `list` permission on the range.
+a transaction) and the command. If the client's token may not read a key, `Get` is refused, whereas
+`Range`, `Count` and `Keys` omit the key. The result's `filtered` flag reports that keys were
+omitted, but is always false for the anonymous token. If `Config.list_needs_right` is set, `Range`,
+`Count` and `Keys` are refused unless the token has the `list` permission on the range.
 
 Source: etcd server/mvcc (order of filters, sorting and limit; counts), Consul
 agent/consul/kvs_endpoint.go (grouping, filtering).
@@ -157,7 +157,7 @@ class _Source:
         index: The index that a client passes to a blocking query to wait for a change in the range.
         keys: A sorted set that contains the selected keys. If `readable` is None, the set may also
             contain keys outside `bounds`.
-        filtered: Whether unreadable keys were omitted; always false for the anonymous actor.
+        filtered: Whether unreadable keys were omitted; always false for the anonymous token.
         is_now: Whether the current revision is read, rather than a past one.
     """
 
@@ -246,7 +246,7 @@ def refusal_of(state: State, command: Range | Count | Keys) -> Refusal | None:
 def _allowed(state: State, command: Range | Count | Keys) -> tuple[Bounds, Filter] | Refusal:
     """Validate a read command; return (key range, authorizer), or a refusal.
 
-    The authorizer filters out unreadable keys, and is None if the actor may read the whole range.
+    The authorizer filters out unreadable keys, and is None if the client may read the whole range.
     """
     bounds: Bounds | Refusal
     if isinstance(command, Keys):
@@ -314,7 +314,7 @@ def _since_fault(state: State, command: Range) -> Refusal | None:
 
 
 def _readable(state: State, bounds: Bounds) -> Filter | Refusal:
-    """Return the actor's authorizer, which is used to filter out the unreadable keys in `bounds`.
+    """Return the authorizer that filters out the keys in `bounds` that the client may not read.
 
     Return None if no filtering is needed, and a refusal if the whole read is denied.
     """
@@ -367,7 +367,7 @@ def _filter_and_sort(records: list[Record], command: Range) -> list[Record]:
 
 
 def _cut(records: list[Record], command: Range) -> tuple[list[Record], bool]:
-    """Apply the command's `limit` and `max_bytes`; return (records, whether truncated)."""
+    """Return the records that fit in `limit` and `max_bytes`, and whether any were omitted."""
     limit, max_bytes = command.limit, command.max_bytes
     fit = len(records) if limit is None else min(limit, len(records))
     if max_bytes is not None:
@@ -385,7 +385,7 @@ def _cut(records: list[Record], command: Range) -> tuple[list[Record], bool]:
 def _deleted(writer: Writer, source: _Source, since: int) -> tuple[tuple[str, int], ...]:
     """Return (key, deletion revision) for the keys that were deleted after revision `since`.
 
-    Only keys in `source.bounds` that the actor may read are included.
+    Only keys in `source.bounds` that the client may read are included.
     """
     found = writer.deleted_between(*source.bounds, since)
     if source.readable is not None:
@@ -439,9 +439,9 @@ def _name(key: str, prefix: str, separator: str) -> str:
 def _behind_name(after: str, prefix: str, separator: str) -> str | None:
     """Return the key at which a `Keys` listing resumes after the string `after`.
 
-    Keys that are equal up to the first `separator` after `prefix` are listed as one name. If
-    `after` is such a key, the listing resumes after all keys with that name. The result is None if
-    no key can follow.
+    If `after` starts with `prefix` and the rest contains `separator`, then `after` is in a
+    subdirectory. The listing then resumes after all keys in that subdirectory. The result is None
+    if no key can follow.
     """
     if after.startswith(prefix):
         after = _name(after, prefix, separator)

@@ -181,7 +181,10 @@ def _free_key(draft: Draft, session: Session, key: str, delays: dict[str, int]) 
 
 
 def _arm(state: State, session: Session) -> int | None:
-    """Restart a session's TTL; return the expiry time in milliseconds, or None without a TTL."""
+    """Restart a session's TTL, and return the expiry time in milliseconds.
+
+    Return None if the session has no TTL.
+    """
     if session.ttl is None:
         return None
     span = session.ttl * state.config.session_grace

@@ -3,7 +3,7 @@
 The branches of a transaction and of all its nested transactions are chosen first, against the state
 before the transaction (as in etcd). Each operation then sees the effects of earlier operations.
 Unless `stop_at_first` is set, the error of every failed operation is returned with the operation's
-position in the transaction (as in Consul).
+position in the transaction.
 
 Source: etcd server/etcdserver/txn/txn.go; Consul agent/consul/state/txn.go.
 """
@@ -52,7 +52,7 @@ OPERATIONS: Final[Mapping[type, Callable[[Writer, Any], Result]]] = {
     commands.Count: reading.count,
     commands.Keys: reading.keys,
 }
-"""The function for each operation of a transaction, except for nested transactions."""
+"""Maps each operation type, except `Txn`, to the function that runs the operation."""
 
 READS: Final = (Check, commands.Get, commands.Range, commands.Count, commands.Keys)
 """Operations that change nothing."""
