@@ -2,10 +2,10 @@
 
 This module defines the envelope of format version 1; command_forms.py and result_forms.py define
 the fields. A message is one msgpack array that contains the version, the kind number (which
-identifies the class) and the fields. In a command, the proposer's timestamp and the token's
-accessor ID precede the fields. The encoding is deterministic. Both encoding and decoding check
-types. Decoding also validates policies, roles, tokens and configurations. The values of other
-fields are checked later, when the store applies the command.
+identifies the class) and the fields. In a command, two values precede the fields: the proposer's
+timestamp, and the accessor ID of the caller's ACL token. The encoding is deterministic. Both
+encoding and decoding check types. Decoding also validates policies, roles, tokens and
+configurations. The values of other fields are checked later, when the store applies the command.
 
 For invalid bytes, `decode_command` and `decode_result` raise `DecodeError` and no other exception.
 Decoding uses memory in proportion to the input size. A committed log entry must be applied even if
@@ -18,7 +18,7 @@ on different versions of Python.
 
 Kind numbers are never reused, and fields never change position. A new field is appended with a
 default, and a new command gets a new number. The decoder rejects a message that has an unknown kind
-number or additional fields.
+number, or more fields than this release defines.
 """
 
 from __future__ import annotations
@@ -112,9 +112,9 @@ def read_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal:
     """Decode a log entry. An unreadable entry becomes `Unknown`, which the store refuses.
 
     Return (command, `now`, `actor`). If the command's fields cannot be decoded, `now` and `actor`
-    are still returned when possible. A replica that cannot decode the command then advances its
-    logical time like the replicas that can. To find out what is wrong with the entry, call
-    `decode_command`.
+    are still returned when possible. This lets every replica advance its logical time in the same
+    way, whether or not the replica can decode the command. To find out what is wrong with the
+    entry, call `decode_command`.
     """
     try:
         return decode_command(data, size_max=size_max)

@@ -3,8 +3,8 @@
 This module bounds the cost of decoding a malicious message. The decoder rejects non-empty maps,
 non-empty extension values, and arrays of more than `ARRAY_LENGTH_MAX` elements. A forged array
 length therefore cannot make the decoder allocate much memory. A list of arbitrary length is encoded
-not as an array, but as a binary string of its concatenated elements. This module does not interpret
-the values.
+not as an array, but as a binary string of its concatenated elements. This module does not check
+whether the decoded data forms a valid command or result.
 """
 
 from __future__ import annotations

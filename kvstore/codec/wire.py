@@ -114,9 +114,9 @@ class Form(Generic[Value]):
         """Return the decoded `fields` without any trailing fields that a newer release has added.
 
         Values after the last field that this release defines are removed. The result also ends
-        before the first value whose type is invalid for its position. Such a value occurs if a
-        newer release omits trailing default values and then appends a new field, which takes the
-        position of an omitted field.
+        before the first value whose type is invalid for its position. Such a value is assumed to
+        be a new field: a newer release may omit trailing default values before it appends a field.
+        The new field then appears at the position of an omitted field.
         """
         pairs = enumerate(zip(self._fields, fields, strict=False))
         foreign = (at for at, (field, value) in pairs if type(value) not in field.wire_types)
@@ -221,7 +221,7 @@ class Form(Generic[Value]):
 
 
 def _getter(names: list[str]) -> Callable[[Any], tuple[Any, ...]]:
-    """Return a function that returns an object's attributes `names` as a tuple."""
+    """Return a function that reads the named attributes of an object into a tuple."""
     if not names:
         return lambda _: ()
     if len(names) == 1:

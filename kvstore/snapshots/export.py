@@ -4,18 +4,18 @@ This module defines the parts of the replicated state, their export order and th
 snapshot.py turns the rows into bytes.
 
 A `View` is the store's state as of one applied log index. Creating a view takes microseconds at any
-store size, and its contents stay fixed while writes continue. The view's rows are grouped in the
-sections that are listed below. For "entries" and "changes", the view reconstructs the past from the
-store's change history. The store does not free the changes that an open view needs. The "marks"
-section is copied when the view is opened. All other sections are copy-on-write: before the store
-modifies a row, the store saves the old row for each open view.
+store size. The view's contents stay fixed while writes continue. The view's rows are grouped in the
+sections that are listed below. For "entries" and "changes", the view uses the store's change
+history to reconstruct the rows as of that index. The store does not free the changes that an open
+view needs. The "marks" section is copied when the view is opened. All other sections are
+copy-on-write: before the store modifies a row, the store saves the old row for each open view.
 
 `View.batches()` yields the state in the following sections. The rows of each section have a
 canonical order, so two replicas at the same index export the same rows. A `sequence` is the
 position of a change among all changes ever made to the store; an entry contains the `sequence` of
 its last change. The "sequences" section is unrelated, and holds the counters for sequential keys.
 
-    section       row
+    section       row format and sort order
     "entries"     (key, value, flags, create_revision, mod_revision, version, rest, sequence),
                   by key; `rest` is None or (lock_count, lock_session, lock_revision, owner, ttl)
     "deadlines"   (key, expires) of entries with a ttl, by key
@@ -208,8 +208,8 @@ class View:
 
         The total of the partial sums is the entries' contribution to the state's digest.
 
-        Complexity: O(n) for the first call on any view of a store; afterwards O(changes since the
-        previous call).
+        Complexity: O(n) for the first call; afterwards O(changes since the previous call). The sum
+        is cached in the store, so a call on another view of the store counts as a previous call.
         """
         return self._while_open(self._entries_hashes())
 
