@@ -12,9 +12,10 @@ from kvstore.state.tables import Table
 class Deadlines:
     """A priority queue of names, such as keys or session IDs, ordered by their deadlines.
 
-    A (deadline, name) pair in the heap is stale if `table` no longer has that deadline for the
-    name. The heap is rebuilt when the stale pairs outnumber the current pairs by more than 64, so
-    changing a deadline takes amortised O(log n) time and the heap uses O(n) memory.
+    The queue is a heap of (deadline, name) pairs. A pair is stale if `table` no longer has that
+    deadline for the name. The heap is rebuilt when the stale pairs outnumber the current pairs by
+    more than 64, so changing a deadline takes amortised O(log n) time and the heap uses O(n)
+    memory.
 
     Attributes:
         table: The deadline of each name, in milliseconds on the store's logical clock.

@@ -102,9 +102,9 @@ class Directories:
         return name[: cut + 1]
 
     def enclosing(self, low: str, high: str | None) -> str:
-        """Return the deepest directory that contains the whole range from `low` to `high`.
+        """Return a directory that contains the whole range from `low` to `high`.
 
-        The result is truncated to at most `LEVELS_MAX` levels.
+        The result is usually the deepest such directory, truncated to at most `LEVELS_MAX` levels.
         """
         if high is None:
             return ""
@@ -155,7 +155,7 @@ class Directories:
         self.revisions[self.number(name)] = revision
 
     def release(self, name: str, floor: int) -> bool:
-        """Remove a directory if it has no subdirectories and no change after `floor`.
+        """Remove a directory if it has no subdirectories and no change after the revision `floor`.
 
         The caller must ensure that the directory contains no keys.
 

@@ -1,9 +1,9 @@
 """The history: an ordered list of all changes that have not been compacted.
 
-Watches, `changes_since`, open snapshot views and reads at past revisions all use this one list. The
-list also provides the previous values in events. A key's record contains the sequence number of the
-change that wrote the record, and each change contains the key's previous record. A key's history is
-therefore found by following these references back from the key's current record.
+Watches, `Store.changes_since`, open snapshot views and reads at past revisions all use this one
+list. The list also provides the previous values in events. A key's record contains the sequence
+number of the change that wrote the record, and each change contains the key's previous record. A
+key's history is therefore found by following these references back from the key's current record.
 
 The floor is the oldest revision that can be read. The floor is part of the replicated state, and
 rises when the history exceeds its configured size or age, or when a `Compact` command is applied.
@@ -124,9 +124,10 @@ class History:
             revision: The revision at which to read the key.
 
         Returns:
-            `(record, -1)` if the key existed at `revision`, and otherwise `(None, deletion)`.
-            `deletion` is the sequence number of the key's last deletion up to `revision`, or -1 if
-            the history contains no such deletion.
+            `(past_record, -1)` if the key existed at `revision`, and otherwise `(None, deletion)`.
+            `past_record` is the key's record at `revision`. `deletion` is the sequence number of
+            the key's last deletion up to `revision`, or -1 if the history contains no such
+            deletion.
 
         Complexity: O(changes of the key since `revision`).
         """
@@ -183,7 +184,8 @@ class History:
         """Discard the changes that are older than the age limit at the logical time `clock`.
 
         To track the age of changes, this method also appends (`clock`, `sequence`) to `marks` at
-        intervals. The method does nothing if there is no age limit.
+        intervals. The ages are therefore approximate, and a change may be kept a little longer than
+        the limit. The method does nothing if there is no age limit.
         """
         if self._age is None:
             return

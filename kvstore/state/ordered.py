@@ -56,14 +56,14 @@ class OrderedKeys:
     def has(self, low: str, high: str | None) -> bool:
         """Return whether the range from `low` (inclusive) to `high` (exclusive) contains a key.
 
-        A `high` of None means no upper bound.
+        As in `between`, a `low` of "" skips hidden keys, and a `high` of None means no upper bound.
         """
         return bool(self.between(low, high, 1))
 
     def count(self, low: str, high: str | None) -> int:
         """Return the number of keys from `low` (inclusive) to `high` (exclusive).
 
-        A `high` of None means no upper bound.
+        As in `between`, a `low` of "" skips hidden keys, and a `high` of None means no upper bound.
         """
         keys = self._keys
         low = low or VISIBLE

@@ -33,8 +33,8 @@ class Session:
             ("delete") when the session ends. Keys that the session owns are always deleted.
         lock_delay: Milliseconds for which the session's locks cannot be acquired after the session
             ends.
-        bindings: Names of resources that the session depends on. An `Invalidate` of any of these
-            names ends the session.
+        bindings: Names of resources that the session depends on. An `Invalidate` command for any of
+            these names ends the session.
         name: A human-readable name.
         meta: Client metadata as (name, value) pairs, which the store does not interpret.
         create_revision: The log index of the command that opened the session.
@@ -83,8 +83,9 @@ class Sessions:
     def lasts(self, id_: str, now: int) -> bool:
         """Return whether a session exists and has not reached its deadline at `now`.
 
-        A session that has reached its deadline continues to exist until a `Tick` ends it. Such a
-        session must not lock or own new keys, because that `Tick` would release or delete the keys.
+        A session that has reached its deadline continues to exist until a `Tick` command, which
+        processes the deadlines, ends the session. Such a session must not lock or own new keys,
+        because that `Tick` would release or delete the keys.
         """
         deadline = self.deadlines.table.get(id_)
         return id_ in self.table if deadline is None else deadline > now
@@ -119,7 +120,7 @@ class Sessions:
         return set(self._keys)
 
     def keys(self, session: str) -> list[str]:
-        """Return the keys that a session locks or owns, in order."""
+        """Return the keys that a session locks or owns, in sorted order."""
         return sorted(self._keys.get(session, ()))
 
     def key_count(self, session: str) -> int:
