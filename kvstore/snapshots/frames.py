@@ -1,20 +1,20 @@
 """Snapshot framing, which detects lost, reordered and corrupt data.
 
-This module defines the outer layout, and treats payloads as opaque:
+This module defines the outer layout, and treats payloads as opaque. A stream begins with an 8-byte
+magic number, whose last byte is the major version. A series of frames follows, and the last frame
+is the footer. Each frame has these fields:
 
-    stream   magic frame... footer
-    magic    8 bytes, the last of which is the major version
-    frame    tag (1 byte), flags (1), length (4, big-endian), payload, checksum (4, big-endian)
+    tag (1 byte), flags (1), length (4, big-endian), payload, checksum (4, big-endian)
 
 A frame's checksum is the CRC-32 of the whole stream up to the end of that frame's payload,
 excluding the checksums of earlier frames. A frame that is moved within the stream therefore fails
 its checksum. The footer's payload begins with the SHA-256 of all bytes before the footer's frame. A
 reader does not need to seek or to know the total length.
 
-A payload larger than `FRAME_SIZE_MAX` continues in further frames with the same tag, so a corrupt
-length never makes a reader wait for more than `FRAME_SIZE_MAX` bytes. A reader may skip a frame
-with an unknown tag if the tag's highest bit is set. For any other unknown tag, the reader must
-reject the stream.
+A payload larger than `FRAME_SIZE_MAX` continues in further frames with the same tag. A reader
+rejects a frame whose length field exceeds `FRAME_SIZE_MAX`, so a corrupt length cannot make the
+reader buffer a huge frame. A reader may skip a frame with an unknown tag if the tag's highest bit
+is set. For any other unknown tag, the reader must reject the stream.
 """
 
 from __future__ import annotations

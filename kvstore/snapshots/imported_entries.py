@@ -42,8 +42,8 @@ class Entries:
         directories: The index of the keys' directories, which assigns a number to each directory.
             Each record stores its directory's number.
         revision_max: The newest revision of the store.
-        end: The total number of changes ever made to the store. Every sequence number must be less
-            than `end`.
+        end: The total number of changes ever made to the store. Changes are numbered from 0, so
+            every change's sequence number must be less than `end`.
         floor: The oldest revision that can be read.
         first: The sequence number of the first change with a revision greater than `floor`.
 

@@ -1,7 +1,8 @@
-"""Field-by-field validation of single rows of an export.
+"""Field-by-field validation of single rows of a snapshot.
 
 The functions convert a row or a field to the value that it describes, and raise `ImportRefused` if
-the row or field is invalid. importing.py checks that the values are consistent with each other.
+the row or field is invalid. The module `importing` checks that the values are consistent with each
+other.
 """
 
 from __future__ import annotations
@@ -71,10 +72,10 @@ def read_record(row: Any, number: Callable[[str], int], revision_max: int, end: 
 
     Args:
         row: The row.
-        number: A function that returns the directory number for a key.
+        number: A function that returns the number of a key's directory; see `Directories.number`.
         revision_max: The revision of the store's last change.
-        end: The total number of changes ever made to the store. Every sequence number must be less
-            than `end`.
+        end: The total number of changes ever made to the store. Changes are numbered from 0, so
+            every change's sequence number must be less than `end`.
     """
     if type(row) is not tuple or len(row) != 8:
         raise ImportRefused("an entry is not a tuple of eight")
@@ -138,10 +139,10 @@ def read_change(  # noqa: C901 (numbers are checked inline, because the history 
 
     Args:
         row: The row.
-        number: A function that returns the directory number for a key.
+        number: A function that returns the number of a key's directory; see `Directories.number`.
         revision_max: The revision of the store's last change.
-        end: The total number of changes ever made to the store. Every sequence number must be less
-            than `end`.
+        end: The total number of changes ever made to the store. Changes are numbered from 0, so
+            every change's sequence number must be less than `end`.
         records: The imported records by key. If the change's new record equals one of these
             records, the change shares that record object instead of holding a copy.
     """

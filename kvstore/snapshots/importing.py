@@ -1,7 +1,8 @@
 """Builds a state from exported rows: the inverse of export.py.
 
-Rows are untrusted. Each row is validated before use (imported_rows.py), and the consistency of all
-rows is checked at the end. An invalid row raises `ImportRefused` and no other exception.
+Rows are untrusted. Each row is validated before use, and the consistency of all rows is checked at
+the end. An invalid row raises `ImportRefused` and no other exception. The modules `imported_rows`
+and `imported_entries` contain the checks of single rows.
 """
 
 from __future__ import annotations
@@ -352,11 +353,11 @@ class Continuation(_Import):
         header: The `View.header` of the view that was exported.
         since: The log index from which the export continues; the export contains only later
             changes.
-        base: The state to update, whose last applied log index must be `since`. The caller must not
-            use the state until `finish` has returned or raised. If `finish` raises, the state is
-            unchanged.
-        entries: The `EntriesDigest` of the store that `base` belongs to, if that store maintains a
-            digest.
+        base: The state to update, whose last applied log index must be `since`. Only `finish`
+            updates the state, and the caller must not modify the state before that call. If
+            `finish` raises, the state is unchanged.
+        entries: The cached hash of the entries in `base`, which `finish` uses to verify the digest.
+            If None, the verification hashes all entries.
 
     Raises:
         ImportRefused: `header` is not a valid `View.header`, or the export cannot be applied to

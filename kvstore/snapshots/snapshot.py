@@ -1,12 +1,14 @@
 """Snapshots: serialising the whole state of a store to bytes, and restoring it.
 
-This module assigns rows to frames. export.py defines the rows, row_forms.py encodes them, and
-frames.py detects corruption. The stream is:
+The module `export` represents the state as rows that are grouped in sections, and the module
+`row_forms` encodes the rows. This module packs the encoded rows into checksummed frames, which the
+module `frames` defines. A snapshot has three parts:
 
-    header frame   pairs of a name and a value, sorted by name
-    rows frames    the rows of a section back to back, sections in the order of `SECTIONS`
-    footer frame   pairs of a name and a value: each section with its number of rows, "bytes" with
-                   the size of the stream before the footer, and "digest" with the state's digest
+1. The header frame contains (name, value) pairs, sorted by name.
+2. Each following frame contains concatenated rows of one section. The sections are in the order of
+   `SECTIONS`.
+3. The footer frame contains (name, value) pairs. The pairs give the number of rows in each section,
+   the size of the stream before the footer ("bytes"), and the state's digest ("digest").
 
 Two replicas that have applied the same log index write byte-identical uncompressed snapshots,
 because rows have a canonical order and frame boundaries depend only on the sizes of the rows. A
@@ -128,9 +130,9 @@ class SnapshotWriter:
     between pieces. If the writer scans many keys and finds little to write, it yields small or
     empty pieces, so that no `next` call blocks for long.
 
-    Close the writer, or use it in a `with` statement, because the history that the view reads is
-    not freed until the writer is closed or exhausted. You can close the writer early to abandon the
-    snapshot.
+    Close the writer, or use it in a `with` statement. Until the writer is closed or exhausted, the
+    store cannot free the old changes that `view` needs. You can close the writer early to abandon
+    the snapshot.
 
     Args:
         view: The view to write. The writer closes the view, so each writer needs a new view.
