@@ -51,7 +51,7 @@ def read_header(data: SnapshotData) -> tuple[int, Sessions, int]:
     """Return a snapshot's index, its session table, and the offset of the application's data.
 
     Raises:
-        ValueError: `data` is not a snapshot of this version.
+        ValueError: `data` is not a valid snapshot with the format version `VERSION`.
     """
     if len(data) < 2 * _WORD or data[0] != VERSION:
         raise ValueError(

@@ -52,11 +52,11 @@ class ObjectReplica(Replica):
     """One server's replica of the key-value store and of all replicated objects.
 
     Attributes:
-        instances: This server's copy of each object, by object name. Only tasks queued with
+        instances: This server's copy of each object, by object name. Only callbacks queued with
             `schedule` may call the methods of a copy.
-        tasks: For each object, the tasks that have not been passed to its thread yet. `tasks` is
-            None while no `ObjectService` exists, as during startup and recovery. `schedule` then
-            runs each task immediately.
+        tasks: For each object, the callbacks that have not been passed to its thread yet. `tasks`
+            is None while no `ObjectService` exists, as during startup and recovery. `schedule` then
+            runs each callback immediately.
         in_use: The names of the objects that have received at least one command.
         unchecked: The names of the objects that have received commands since the servers last
             compared the objects' checksums.
@@ -78,7 +78,7 @@ class ObjectReplica(Replica):
         return self.instances[name]
 
     def schedule(self, name: str, task: Task) -> None:
-        """Queue a task for an object's thread."""
+        """Queue the callback `task` for an object's thread; run it now if `tasks` is None."""
         if self.tasks is None:
             task()
         else:
@@ -87,8 +87,8 @@ class ObjectReplica(Replica):
     def begin(self, index: int, entry: bytes) -> Outcome | bytes:
         """Pass a log entry through the session table, and return the outcome.
 
-        If the entry belongs to a replicated object and is not a duplicate, also queue the entry for
-        the object's thread.
+        If the outcome is that the entry must be executed, and the entry belongs to a replicated
+        object, also queue the entry for the object's thread.
         """
         outcome = Replica.begin(self, index, entry)
         if type(outcome) is Execute:
@@ -128,8 +128,9 @@ class ObjectReplica(Replica):
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002
         """Return whether `server` may become a voter.
 
-        The server must be able to run every replicated object that has received a command. This
-        requirement does not apply to an object that no server can run.
+        Once any replicated object has received a command, the server must have published a
+        manifest, which lists the objects that the server can run. The manifest must include every
+        object that has received a command, except for objects that no server can run.
         """
         store = self.store
         names = keys_under(store, IN_USE)
@@ -195,7 +196,7 @@ class ObjectReplica(Replica):
         """Replace the store and all objects with a snapshot.
 
         Raises:
-            CannotRestore: `data` is not a snapshot, or only a later version can read it.
+            CannotRestore: `data` is not a snapshot, or only a later release of Shoal can read it.
         """
         objects: dict[str, tuple[Header, memoryview]] = {}
         if data[:1] == _VERSION:

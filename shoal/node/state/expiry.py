@@ -46,7 +46,7 @@ class ExpiryProposer:
         self._from = now
 
     def tick(self, now: float) -> bool:
-        """Propose a `Tick` entry, which expires keys and sessions, if it is due.
+        """If a `Tick` entry is due, propose the entry, which expires keys and sessions.
 
         Return whether the entry was due.
         """

@@ -7,7 +7,7 @@ command uses the timestamp in its entry as the current time, because a replica m
 clock.
 
 The session table, the commands and the store's snapshot have separate format versions. A server
-writes a new format version only when all servers can read that version.
+must not write a new format version until all servers can read that version.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ _read_cached: Final = lru_cache(maxsize=256)(read_command)
 
 
 class CannotRestore(ShoalError, ValueError):
-    """The data is not a snapshot of the store, or only a later version can read it."""
+    """The data is not a snapshot of the store, or only a later release of Shoal can read it."""
 
 
 class CannotSnapshot(ShoalError):
@@ -84,7 +84,7 @@ class Replica(SessionState):
 
     Attributes:
         store: The key-value store. Callers may read the store, but must not modify it directly.
-        sessions: The Raft client sessions, with the responses to their last requests.
+        sessions: The Raft client sessions, with the responses that clients have not acknowledged.
         index: The index of the last applied entry.
 
     >>> from raft.sessions import Register, encode_request
@@ -104,7 +104,7 @@ class Replica(SessionState):
         self.store = Store()
 
     def apply(self, index: int, payload: bytes) -> Answer | None:
-        """Apply an entry and return the client's response, or None for an internal entry.
+        """Apply an entry and return the response for the client, or None for an internal entry.
 
         A malformed entry does not raise an exception, and has the same outcome on every replica.
         """
@@ -159,7 +159,7 @@ class Replica(SessionState):
     # --- snapshots
 
     def snapshot_pieces(self) -> Iterator[bytes]:
-        """Return the current state in chunks; entries may be applied during the iteration."""
+        """Return the current state in chunks; entries applied during iteration do not affect it."""
         return chain((self.header(),), SnapshotWriter(self.store.view()))
 
     def snapshot(self) -> bytes:
