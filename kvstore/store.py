@@ -125,9 +125,9 @@ class Store:
         Args:
             command: The command.
             index: The command's log index, which must be greater than the last applied index and
-                less than 2**63. None uses the next index and marks the command as local rather than
-                read from a log. In a local command, a field of the wrong type raises `TypeError`
-                instead of causing a refusal.
+                less than 2**63. If None, the store uses the next index and treats the command as
+                local, that is, as not coming from a log. In a local command, a field of the wrong
+                type raises `TypeError` instead of causing a refusal.
             now: The proposer's time in milliseconds, 0 to 2**62; None leaves logical time
                 unchanged. A TTL starts at the current logical time, so pass `now` with every
                 command that sets a TTL.
@@ -429,8 +429,8 @@ class Store:
         """Return the revision of the most recent write or deletion of a key under a prefix.
 
         The result never decreases, and is exact if the last change under the prefix is newer than
-        `floor`. Otherwise the result may be an estimate that is at most `floor`. Compaction and
-        changes to keys outside the prefix can increase this estimate.
+        `floor`. Otherwise the result may be an estimate that is at most `max(floor, 1)`. Compaction
+        and changes to keys outside the prefix can increase this estimate.
 
         Complexity: O(1) for "" and for prefixes that end with the separator and have at most
         `kvstore.state.directories.LEVELS_MAX` levels; otherwise O(keys below the prefix).
@@ -477,7 +477,7 @@ class Store:
 
     @property
     def next_deadline(self) -> int | None:
-        """The logical time at which the next session or key expires, or None.
+        """The logical time of the next expiry, or None if no session or key has a TTL.
 
         After a `Rebase`, logical time differs from the proposer's clock, so use `next_tick` to
         schedule a `Tick`.

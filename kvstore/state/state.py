@@ -289,7 +289,7 @@ class State:
             self.tree.history.mark(self.clock)
 
     def next_deadline(self) -> int | None:
-        """Return the first logical time at which a session or key expires, or None."""
+        """Return the logical time of the next expiry, or None if no session or key has a TTL."""
         key, session = self.deadlines.next, self.sessions.deadlines.next
         return session if key is None or (session is not None and session < key) else key
 

@@ -1,9 +1,9 @@
 """The store's key space: the current record of every key, in key order, and the change history.
 
 This module holds the records by key, the order of live keys, and tombstones for the deletions in
-the history. Every change to a key is appended to the history and becomes the last change of every
-directory that contains the key. The tree contains no command logic, and is independent of sessions,
-quotas and permissions.
+the history. Every change to a key is appended to the history. The change also updates the revision
+of the directories that contain the key. The tree contains no command logic, and is independent of
+sessions, quotas and permissions.
 
 A dict serves point reads, and a separate sorted list holds the live keys. This combination was the
 fastest of the benchmarked data structures, because only creations and deletions update the sorted
@@ -24,9 +24,10 @@ from kvstore.state.quotas import key_size
 class Records(dict[str, Record]):
     """Records by key: a dict that the garbage collector always tracks.
 
-    The collector stops tracking a plain dict of atomic values. At the next write, the collector
-    resumes tracking and puts the dict in the youngest generation. The next collection then visits
-    every entry in the middle of a command, which takes 20 ms for a million entries.
+    A plain dict would cause long pauses, because the collector stops tracking a plain dict that
+    contains only atomic values. At the next write, the collector resumes tracking and puts the dict
+    in the youngest generation. The next collection then visits every entry in the middle of a
+    command, which takes 20 ms for a million entries.
     """
 
     __slots__ = ()
@@ -190,9 +191,9 @@ class Tree:
         return freed
 
     def _forget(self, key: str) -> None:
-        """Drop a key's tombstone, and any empty directories above the key with no recent change.
+        """Drop a key's tombstone, and the key's empty ancestor directories.
 
-        A change is recent if its revision is greater than `history.floor`.
+        A directory is kept if its last change is newer than `history.floor`.
         """
         del self.tombstones[key]
         self.deleted_keys.remove(key)
@@ -281,8 +282,9 @@ class Tree:
     def index_between(self, low: str, high: str | None, directory: str) -> int:
         """Return the revision of the last change in a key range, based on the retained history.
 
-        Compaction may have discarded a deletion in the range. Such a deletion is no newer than
-        `min(history.floor, index_below(directory))`, so the result is at least that revision.
+        Compaction may have discarded a deletion in the range. The latest possible revision of such
+        a deletion is `min(history.floor, index_below(directory))`. To account for that deletion,
+        this method never returns a lower revision.
 
         Args:
             low: The first key of the range.
