@@ -1,13 +1,13 @@
-"""The key-value store as a `raft.statemachine` application, with the sans-I/O interface of `Raft`.
+"""A replicated key-value store, built on `raft.statemachine`, with `Raft`'s sans-I/O interface.
 
 `ReplicatedStateMachine` emits an ordered sequence of tasks: apply entries, run a query, take a
 snapshot or restore a snapshot. That class also matches results to requests and compacts the log.
 This module runs the state machine's tasks on the `Replica`, and converts the outcomes to wire
-protocol responses. The module also adds watches and expiry, which are specific to the store. The
-module uses no sockets, disk or clock, so `raft.testing` can run it like a plain `Raft`.
-`SendMessage`, `Persist` and Raft's events are passed to the driver, which is the code that calls
-`poll` and performs the I/O. `EntriesCommitted` and `SnapshotInstalled` are passed to the driver
-only after the replica has applied the entries or restored the snapshot.
+protocol responses. The module also adds two features that are specific to the store: watches, and
+the expiry of keys and sessions. The module uses no sockets, disk or clock, so `raft.testing` can
+run it like a plain `Raft`. `SendMessage`, `Persist` and Raft's events are passed to the driver,
+which is the code that calls `poll` and performs the I/O. `EntriesCommitted` and `SnapshotInstalled`
+are passed to the driver only after the replica has applied the entries or restored the snapshot.
 """
 
 from __future__ import annotations
@@ -75,8 +75,8 @@ class ReplicatedStore:
         now: The current time.
         stored: The persisted log. The state is initialised from the log's snapshot.
         compact_every: The usual number of entries between two snapshots. If the state is large,
-            snapshots are taken less often, so that writing snapshots costs no more than writing the
-            log entries. The replica can request an earlier snapshot with `Replica.has_grown`.
+            snapshots are taken less often, to keep their cost in proportion to the cost of writing
+            the log. The replica can request an earlier snapshot with `Replica.has_grown`.
         replica: The initial state. Pass an instance of a `Replica` subclass to support additional
             commands.
 
@@ -84,8 +84,8 @@ class ReplicatedStore:
         machine: The replicated state machine. The `context` value of a write is the request number
             that `execute` returned. The `context` of a query is a list of (request number, command)
             pairs.
-        raft: The server's `Raft`. Use it only to read state, and pass inputs to this class's
-            methods.
+        raft: The server's `Raft`. Callers may read its state, but must make all changes through the
+            methods of `ReplicatedStore`.
         replica: The replicated state. Callers may read it, but must not modify it.
         watches: The watches of this server's replica. The watches have separate timers that
             `next_timeout` does not include, so a driver that offers watches must handle those
@@ -208,13 +208,13 @@ class ReplicatedStore:
         return log_id
 
     def confirm_change(self, now: float) -> bool:
-        """Make all servers persist a commit index that covers the last membership change.
+        """Propose an entry that makes the servers record the last membership change as committed.
 
-        Servers persist the commit index only together with the next entry, so this method proposes
-        an additional entry. Without that entry, servers that restart after a cluster-wide power
-        failure would not know that the change was committed. An election would then still need a
-        majority of the old configuration. That majority may be unattainable, because the disks of
-        the old voters may no longer exist.
+        Call this method on the leader, after the change is committed. Servers persist the commit
+        index only together with the next entry. Without an additional entry, servers that restart
+        after a cluster-wide power failure would not know that the change was committed. An election
+        would then still need a majority of the old configuration. That majority may be
+        unattainable, because the disks of the old voters may no longer exist.
 
         Returns:
             Whether the additional entry was accepted.
@@ -311,7 +311,11 @@ class ReplicatedStore:
     # --- outputs
 
     def _handle(self, output: Any) -> None:
-        """Handle a state machine output: run a task, report a failed request or queue an event."""
+        """Handle an output of `machine` that `poll` does not handle directly.
+
+        Run a `Query`, `TakeSnapshot` or `Restore`. Respond to a failed request with `Retry`. Queue
+        any other output for `poll` to return.
+        """
         kind = type(output)
         if kind is SnapshotInstalled:
             self._outputs.append(output)
@@ -362,7 +366,10 @@ class ReplicatedStore:
     # --- housekeeping, after every input
 
     def _upkeep(self) -> None:
-        """Reschedule the expiry of keys and sessions, and continue any snapshot in progress."""
+        """Update the expiry timer for keys and sessions, and continue any snapshot in progress.
+
+        The expiry timer runs only on the leader.
+        """
         raft, expiry = self.raft, self._expiry
         if raft.role is not _LEADER:
             expiry.due = None

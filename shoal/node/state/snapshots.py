@@ -26,7 +26,7 @@ PIECE_TIME_MIN: Final = 0.001
 
 
 class Snapshots:
-    """Runs the `TakeSnapshot` tasks of one server.
+    """Takes one server's snapshots when `ReplicatedStateMachine` emits `TakeSnapshot`.
 
     Args:
         replica: The server's state.
@@ -55,6 +55,8 @@ class Snapshots:
         A snapshot is due if the replica reports `has_grown`. Otherwise, the log must have at least
         `compact_every` new entries. In addition, either the number of new entries must reach the
         replica's `snapshot_cost`, or their total size must reach the size of the last snapshot.
+
+        After a snapshot fails, no snapshot is due for the next `compact_every` entries.
         """
         if self._replica.index < self._retry_at:
             return False
