@@ -1,4 +1,4 @@
-"""Member records and names that the member tables in one process share, to save memory.
+"""Saves memory by sharing member records and names among the member tables in one process.
 
 This module decides which records are shared. The module also stores a table's ordered list of
 member names as two-byte or four-byte indexes into a shared list. The module does not depend on
@@ -79,8 +79,9 @@ _NEWEST_MAX: Final = 8
 def common_directory(members: dict[str, Node]) -> tuple[Directory, Records]:
     """Return a directory sorted by name, and the records in `members` that differ from it.
 
-    A recently created directory is reused if at most one record in 16 differs from `members`. In
-    the returned records, None marks a name that is in the directory but not in `members`.
+    A recently created directory is reused if the number of differing records is at most 1/16 of
+    `len(members)`. In the returned records, None marks a name that is in the directory but not in
+    `members`.
     """
     # Do not iterate over the values, because another thread may add a value concurrently.
     for place in range(_NEWEST_MAX):

@@ -93,8 +93,8 @@ class Suspicion:
         confirmed_by: The members that confirmed the suspicion, in order. No confirmation is added
             once `expected` confirmations have arrived.
         expected: The number of confirmations that reduces the timeout to `minimum` (K in the
-            Lifeguard paper). The number becomes 0 if a peer declares the suspect dead (see
-            `condemn`).
+            Lifeguard paper). The number becomes 0 if a peer declares the suspect dead before the
+            suspect has had time to refute the suspicion (see `condemn`).
         minimum: The shortest timeout in seconds. `maximum` is the timeout without confirmations.
         probe: The failed local probe that started the suspicion, or None if a peer's message
             started the suspicion.

@@ -4,7 +4,7 @@
 state machine that wraps a `Memberlist` and follows the contract in the `memberlist` package's
 docstring. To run such a wrapper, pass a factory as `make=`, and a function that returns the wrapped
 `Memberlist` as `view=`. The same seed produces the same run. The simulator calls the same input
-methods as a real driver.
+methods, such as `receive_datagram`, as the I/O layer of a real process.
 
     start(5) / add("n6") / join("n6", "n1")     start and join members
     call(name, "leave") ...                     call any input method by name

@@ -46,7 +46,8 @@ class Birth:
         config: The cluster's configuration.
         rng: The member's own random generator.
         now: The current virtual time, in seconds.
-        incarnation: The member's incarnation before its restart, or 0 if no incarnation was saved.
+        incarnation: The member's incarnation from before a restart. The value is 0 unless the
+            caller used `restart(remembered=True)` or `add(incarnation=...)`.
         known: The members to consider alive at startup, which may include this member.
     """
 
@@ -144,8 +145,8 @@ class Cluster(Network):
                 lost.
             chunk: Maximum number of stream bytes that one `stream_received` call delivers.
             trace: Whether to record all events, and a checksum of all data that is sent.
-            check: Whether to check invariants at every step, which is one input to one state
-                machine.
+            check: Whether to check invariants at every step. A step is one call of a state
+                machine's input method, such as `receive_datagram`.
             check_every: The number of steps, counted over the whole cluster, between calls of a
                 state machine's `check_invariants` method; 0 disables the calls. Each call checks
                 only the state machine that handled the latest step.
@@ -213,8 +214,9 @@ class Cluster(Network):
     def events(self, kind: type, *, at: str | None = None, about: str | None = None) -> list[Any]:
         """Return the recorded events whose class is exactly `kind`.
 
-        `at` selects the member that emitted the event, and `about` selects the member whose record
-        is the event's `node` attribute. Events that have no such record never match `about`.
+        If `at` is given, return only the events that the member `at` emitted. If `about` is given,
+        return only the events whose `node.name` equals `about`. An event without a `node` attribute
+        never matches `about`.
         """
         check_kind(kind)
         self.expect(*() if at is None else (at,))
