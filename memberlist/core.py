@@ -1,7 +1,7 @@
 """State shared by all parts of a `Memberlist`: clock, randomness, timers, outputs and counters.
 
-This module owns the queue of outputs, and emits `HealthChanged` when the health score changes. The
-module contains no protocol rules.
+This module owns the queue of outputs, and emits `HealthChanged` when the local health score
+(Lifeguard's Local Health Multiplier) changes. The module contains no protocol rules.
 """
 
 from __future__ import annotations
@@ -25,7 +25,8 @@ class Core:
         name: This member's name.
         config: The member's configuration.
         rng: The only source of randomness, except for encryption nonces.
-        now: The latest time passed to any input, in seconds; it never decreases.
+        now: The latest time that was passed to the `Memberlist`, in seconds. The value never
+            decreases.
         outputs: The outputs that have not been polled yet, oldest first.
         timers: The deadlines of all parts of the state machine.
         stats: The state machine's counters.

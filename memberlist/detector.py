@@ -56,8 +56,8 @@ def nack_delay(probe_interval: float, probe_timeout: float) -> float:
 
     The nack must reach the probing member before that member's probe period ends. The direct ping
     has already used `probe_timeout` of that period. The Lifeguard paper sends the nack after 80 %
-    of the timeout (footnote 5), which is too late with the WAN preset. Go's memberlist waits for
-    the whole timeout, which is too late with both the LAN and WAN presets.
+    of `probe_timeout` (footnote 5), which is too late with the WAN preset. Go's memberlist waits
+    for the whole `probe_timeout`, which is too late with both the LAN and WAN presets.
 
     >>> nack_delay(1.0, 0.5), round(nack_delay(5.0, 3.0), 3)
     (0.4, 1.6)
@@ -420,10 +420,11 @@ class FailureDetector:
 
         The increase is the number of missing nacks, or 1 if no nack was expected.
 
-        A helper that runs Go's memberlist sends a nack only after its whole probe timeout. With the
-        LAN and WAN presets, such a nack arrives after the probe period has ended. Missing nacks are
-        therefore counted no earlier than 1.5 probe timeouts after the indirect pings were sent.
-        This delay allows one timeout for the helper's ping, and half a timeout for network latency.
+        Nacks come from the helpers, the members that relay the indirect pings. A helper that runs
+        Go's memberlist sends a nack only after its whole probe timeout. With the LAN and WAN
+        presets, such a nack arrives after the probe period has ended. Missing nacks are therefore
+        counted no earlier than 1.5 probe timeouts after the indirect pings were sent. This delay
+        allows one timeout for the helper's ping, and half a timeout for network latency.
         """
         core = self._core
         if not probe.nacks_expected:
@@ -535,7 +536,7 @@ class FailureDetector:
     ) -> bool:
         """Start pinging `address` to check whether the member `name` is there.
 
-        Return False if too many pings are pending to start the check, and True otherwise. The
+        Return True if the check has started, or False if too many pings are already pending. The
         result of the check is passed to `ended`.
 
         The ping carries no gossip, because a member of another cluster may be at the address and

@@ -138,7 +138,7 @@ class Dissemination:
         self.announce(node.name, encode_alive(node))
 
     def check_broadcast(self, payload: bytes, key: str | None, priority: int) -> None:
-        """Check that a broadcast of the application can be queued.
+        """Check that an application broadcast can be queued.
 
         Raises:
             PayloadTooLarge: The payload would not fit a packet.
@@ -171,7 +171,7 @@ class Dissemination:
         return number
 
     def cancel(self, number: int) -> bool:
-        """Drop a broadcast of the application; return whether it was still queued."""
+        """Drop an application broadcast; return whether it was still queued."""
         for queue in self._user.values():
             if (broadcast := queue.remove(number)) is not None:
                 self._report_dropped(broadcast)
@@ -209,8 +209,9 @@ class Dissemination:
     def _gossip(self, _: object) -> None:
         """Run one gossip round: send queued broadcasts to up to `gossip_nodes` random members.
 
-        A chosen member that is suspected or dead receives only the suspect or dead message about
-        itself, unless this member is leaving. Schedule another round if broadcasts remain queued.
+        If a chosen member is suspected or dead, send that member only a notice of its state, in
+        place of the broadcasts. While the local member is leaving, however, every chosen member is
+        sent the broadcasts. Schedule another round if broadcasts remain queued.
         """
         config = self._core.config
         leaving = self._core.leaving  # The leave message goes to suspected members too.
@@ -246,7 +247,8 @@ class Dissemination:
         The gossip lets the member learn of a suspect or dead message about itself and refute it.
 
         A suspected member may always be chosen. A dead member may be chosen for
-        `gossip_to_the_dead_time` seconds. A member that has left is never chosen.
+        `gossip_to_the_dead_time` seconds after it was declared dead. A member that has left is
+        never chosen.
         """
         if node.state is SUSPECT:
             return True

@@ -1,7 +1,7 @@
 """The exceptions of the `memberlist` package.
 
-If an input method rejects a call by raising an exception, the state machine is unchanged. This
-guarantee does not cover an exception that one of the application's callbacks raises.
+If a method of `Memberlist` rejects a call by raising an exception, the state machine is unchanged.
+This guarantee does not cover an exception that one of the application's callbacks raises.
 
 The application sees `DecodeError` only if it calls a decoding or decryption function directly, such
 as those in `memberlist.wire`. The state machine instead reports invalid data from a peer with an
@@ -69,8 +69,8 @@ class QueueFull(MemberlistError):
 class KeyringError(MemberlistError):
     """A keyring operation is not possible with the installed keys.
 
-    This exception is raised on an attempt to use a key that is not installed, to remove the primary
-    key, or to encrypt with an empty keyring.
+    This exception is raised on an attempt to select a primary key that is not installed, to remove
+    the primary key, or to encrypt with an empty keyring.
     """
 
 

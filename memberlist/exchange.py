@@ -80,8 +80,9 @@ SERVE, PUSH_PULL, USER, PING = _Purpose
 class _Join:
     """A join in progress. `outcomes` has one slot per seed, and seeds may finish in any order.
 
-    If `names` is not empty, it holds the name of the member that is expected at each seed, and that
-    member is pinged first. A stream to the seed is opened only if that member responds.
+    `names` is either empty or contains the name of the expected member at each seed address. If
+    names are given, each seed is pinged first, and a stream to the seed is opened only if the
+    expected member responds.
     """
 
     number: int
@@ -111,7 +112,8 @@ class _Stream:
         timer: Closes the stream when it times out.
         opened: Whether an outbound stream has connected. Always False for an inbound stream.
         heard_at: When the stream was created or last received data.
-        join: The join that the stream belongs to; `seed` is the index of its seed in the join.
+        join: The join that the stream belongs to, if any.
+        seed: The index of the peer in `join.seeds`.
         name: The name of the recipient, if the stream carries a reliable user message.
         payload: The reliable user message to send, if any.
         probe: The probe that a stream ping belongs to.
@@ -159,8 +161,8 @@ class Exchanges:
             transport: Carries the streams.
             keyring: The encryption keys, or None. The application may change the keys at any time.
             entropy: Returns random bytes for nonces.
-            user_state: Returns the application state for a push/pull. Its argument is True for a
-                join.
+            user_state: Returns the application state for a push/pull. The function's argument is
+                True if the push/pull is part of a join.
             ask: A function that pings an address up to twice to check whether a named member is
                 there, and passes the result to a callback. The function returns False if too many
                 pings are pending.
@@ -168,9 +170,9 @@ class Exchanges:
             next_answer: Registers a callback that receives the next member to acknowledge a probe.
             contacted: Called after each attempt to contact a seed, with the seed's address and
                 whether the state exchange succeeded.
-            announce: Sends this member's record to a peer. The function is called if that peer's
-                push/pull response contained a claim about this member, and this member has refuted
-                the claim.
+            announce: Sends this member's record to a peer. The function is called after this member
+                has refuted a record about itself in that peer's push/pull response, such as a
+                record that marks this member as dead.
         """
         self._core = core
         self._table = table
@@ -277,7 +279,11 @@ class Exchanges:
             raise QueueFull("outbound streams", limit)
 
     def join(self, seeds: Sequence[Address], names: Sequence[str] = ()) -> int:
-        """Start a push/pull with each seed; return the join's ID, which `JoinFinished` reports."""
+        """Start a push/pull with each seed; return the join's ID, which `JoinFinished` reports.
+
+        If `names` is given, ping each seed first, and skip the seed unless the named member
+        acknowledges the ping.
+        """
         join = _Join(self._next_join, tuple(seeds), [None] * len(seeds), tuple(names))
         self._next_join += 1
         self._begin(join)
