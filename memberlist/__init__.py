@@ -2,9 +2,9 @@
 
 The state machine, `Memberlist`, follows this contract:
 
-1. *Inputs* change state and take `now` as their last positional argument. Most inputs return None
-   or a handle, such as the ID of a join. Read-only methods and properties have no side effects.
-   `poll` removes and returns one output.
+1. *Inputs* are the methods that change state and take the current time, `now`, as their last
+   positional argument. Most inputs return None or a handle, such as the ID of a join. Read-only
+   methods and properties have no side effects. `poll` removes and returns one output.
 2. After every input, or a batch of inputs, call `poll` until it returns None. Polling late delays
    outputs but never loses them.
 3. `next_timeout` returns the next deadline. Call `handle_timeout` at that deadline. An early call
@@ -17,14 +17,15 @@ The state machine, `Memberlist`, follows this contract:
    `SendDatagram`, `OpenStream`, `SendStream` and `CloseStream`. A member that is addressed by name
    (`address=None`) uses only the effect `SendMessage`. An output that is not an effect is an
    *event* for the application.
-7. Input from a peer never raises an exception. Invalid input is dropped and reported in an event.
+7. Input from a peer never raises an exception. Invalid input is dropped, and is reported in an
+   event or counted in `stats`.
 8. An invalid call raises an exception before any state has changed.
 9. `Config` limits the queues of broadcasts, pings and streams. The queue of outputs has no limit.
 10. Between `MemberlistLeft` and `rejoin`, network inputs and timeouts are ignored, and calls such
     as `join` and `broadcast` raise `NotRunning`.
 
-The state machine is not thread-safe, and delivers no outputs by callback. The caller may pass any
-input at any time, even while handling an output.
+The state machine is not thread-safe, and delivers no outputs by callback. The caller may call an
+input method while handling an output that `poll` returned.
 
 In this example, member `b` joins member `a` on a simulated network:
 

@@ -1,7 +1,7 @@
 """Local rules that decide whether a member's record, or a whole push/pull, is accepted.
 
 The rules check the record's versions, sizes and address, the number of members, and the
-application's filters. The rules are stateless, and independent of incarnations.
+application's filters. The rules change no state, and do not compare incarnation numbers.
 """
 
 from __future__ import annotations

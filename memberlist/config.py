@@ -3,8 +3,8 @@
 A `Config` is validated on construction. `Memberlist` also checks the size limits that depend on the
 member's name.
 
-Source: memberlist `config.go`; the presets are its LAN, WAN and local profiles. Where a paper uses
-a different name, the field's description gives that name.
+Source: memberlist `config.go`; the presets are its LAN, WAN and local profiles. If the SWIM or
+Lifeguard paper has a different name for a setting, the field's description gives that name.
 """
 
 from __future__ import annotations
@@ -85,8 +85,8 @@ class Config:
             direct ping times out (k in SWIM).
         stream_pings: Whether a ping is also sent over TCP when the indirect pings are sent.
         awareness_max: The exclusive upper bound of the local health score, which ranges from 0 to
-            `awareness_max` - 1. A higher score means a less healthy member. The corresponding limit
-            in the Lifeguard paper is S = 8.
+            `awareness_max` - 1. A higher score means a less healthy member. The Lifeguard paper
+            calls the maximum score S, and uses S = 8.
         suspicion_mult: The multiplier of the suspicion timeout (alpha in Lifeguard). In a cluster
             of n members, the minimum suspicion timeout is `suspicion_mult` x `probe_interval` x
             max(1, log10(n)).
@@ -117,11 +117,13 @@ class Config:
             clusters use a multiple of this interval. 0 disables the periodic exchanges.
         dead_reclaim_time: After a member has been dead this long, it may rejoin at another address
             immediately. Before that time, the new address is accepted only if a ping to the old
-            address gets no response. 0 means that the old address is always pinged first.
-        heal_interval: Maximum interval between healing rounds. In a healing round, this member
-            tries to contact dead members that it remembers, and the seeds of earlier joins. Each
-            interval is a random 50 to 100 percent of this value. These attempts heal a partition
-            that lasts longer than `gossip_to_the_dead_time`. 0 disables healing.
+            address gets no response. 0 means that the ping is required for as long as the dead
+            member stays in the member table.
+        heal_interval: Maximum interval between healing rounds. Each interval is a random 50 to 100
+            percent of this value. In a healing round, this member picks some of the dead members
+            that it remembers and some of the seeds of earlier joins, and tries to contact them.
+            These attempts heal a partition that lasts longer than `gossip_to_the_dead_time`. 0
+            disables healing.
         remembered_max: Maximum number of dead members that are remembered for healing after their
             removal from the member table.
         remembered_time: How long a dead member is remembered after its removal from the table.
