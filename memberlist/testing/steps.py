@@ -180,7 +180,7 @@ class Run:
 
     A response is an event with the attributes `request` and `answer`. A client call returns a
     request number, and the response with that number in `request` belongs to the call. Responses
-    are read from the cluster's trace, so the cluster must record a trace.
+    are read from `cluster.trace`, so do not create the cluster with `trace=False`.
 
     Args:
         cluster: A simulated cluster whose nodes have been started.

@@ -120,8 +120,8 @@ def scenarios(
     """Return a strategy for lists of steps: client calls interleaved with faults.
 
     Args:
-        uses: Strategies for client steps, either returned by `calls` or custom. On average, half of
-            the steps come from `uses`, and the other half from `faults`.
+        uses: Strategies for client steps, such as the strategies that `calls` returns. On average,
+            half of the steps come from `uses`, and the other half from `faults`.
         members: The number of members.
         steps_max: Maximum number of steps.
     """

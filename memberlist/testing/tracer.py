@@ -8,7 +8,7 @@ or "" for the whole cluster) and `kind`:
 | kind | meaning | additional fields |
 |---|---|---|
 | `started` | the node's process starts | |
-| `ended` | the node crashes, or its recording ends | `recorded`: true if the recording ends |
+| `ended` | the node crashes, or tracing of a real node stops | `recorded`: true if tracing stops |
 | `paused`, `resumed` | the node is paused, or is resumed | |
 | `cut` | the one-way link from the node to `to` is cut | `to` |
 | `parted` | a partition begins | `sides`: maps node names to group numbers |

@@ -20,7 +20,10 @@ Action = Callable[..., object]
 
 
 def nearest(word: str, words: Iterable[str]) -> str:
-    """Return a hint for an error message, suggesting the item of `words` closest to `word`."""
+    """Return a hint for an error message, suggesting the item of `words` closest to `word`.
+
+    If no item is similar to `word`, the hint lists the valid names instead.
+    """
     known = [each for each in words if not each.startswith("_")]
     found = get_close_matches(word, known, 1, 0.5)
     return (
@@ -47,9 +50,9 @@ class Network:
 
     A state machine is any object with `poll`, `next_timeout`, `handle_timeout` and input methods
     that take `now` as their last positional argument. For each state machine with a deadline, the
-    queue holds a timer that fires at or before the deadline, so the simulator never scans all state
-    machines for the next deadline. A subclass handles outputs in `route`, and may override
-    `stepped` to inspect a state machine after each input.
+    queue holds a timer that fires at or before the deadline. The simulator therefore never scans
+    all state machines for the next deadline. A subclass handles outputs in `route`, and may
+    override `stepped` to inspect a state machine after each input.
 
     Attributes:
         rng: The only source of randomness. Each state machine's random generator is seeded from
