@@ -123,10 +123,10 @@ class Healer:
         """Remember a dead or unreachable member that is not in the table, to ping it later.
 
         If more than `remembered_max` members are remembered, one member is dropped from the middle
-        of the list, which is ordered from oldest to newest. The members that were lost first and
-        last are kept, because a partition may begin before or after a series of crashes that fills
-        the list. Members at seed addresses are dropped only if no other member can be dropped,
-        because a seed may be the only member that both sides of a partition remember.
+        of the list, which is ordered from oldest to newest. Both the oldest and the newest entries
+        are kept, because a partition may begin before or after a series of crashes that fills the
+        list. Members at seed addresses are dropped only if no other member can be dropped, because
+        a seed may be the only member that both sides of a partition remember.
         """
         limit = self._core.config.remembered_max
         self._remembered.pop(name, None)
@@ -152,7 +152,10 @@ class Healer:
     # --- rounds ------------------------------------------------------------------------------
 
     def wake(self) -> None:
-        """Schedule a healing round if none is pending and any seed or member is remembered."""
+        """Schedule a healing round if none is pending and any seed or member is remembered.
+
+        A `heal_interval` of 0 disables healing rounds.
+        """
         interval = self._core.config.heal_interval
         if self._timer is None and interval and (self._seeds or self._remembered):
             delay = interval * (0.5 + 0.5 * self._core.rng.random())

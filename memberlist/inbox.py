@@ -1,4 +1,4 @@
-"""Dispatch each message of a packet to the component that handles its type.
+"""Dispatch each message of a packet to the handler for the message's type.
 
 This module owns the table of message types, and the limit on the number of pings in one packet.
 Packet decoding is in packet.py, and the protocol rules are in membership.py and detector.py.
@@ -35,7 +35,7 @@ Handler: TypeAlias = Callable[[bytes, Address], bool | None]
 
 
 class Inbox:
-    """Dispatches each message of a packet to the component that handles it.
+    """Dispatches each message of a packet to the handler for the message's type.
 
     Attributes:
         handlers: The handler function for each message type, keyed by the type byte.
@@ -102,7 +102,8 @@ class Inbox:
     def _on_ping_among_others(self, message: bytes, source: Address) -> None:
         """Handle a direct or indirect ping that is part of a compound message.
 
-        A correct peer puts at most one ping in a packet.
+        After the first `ASKED_MAX` pings of a packet, further pings are rejected. The limit does
+        not affect a correct peer, which puts at most one ping in a packet.
         """
         self._asked += 1
         if self._asked > ASKED_MAX:

@@ -87,9 +87,10 @@ def _packet_codec(
 class Memberlist:
     """One member's state machine; the caller supplies network data and time, and performs the I/O.
 
-    Every input method takes the caller's monotonic time in seconds as its last positional argument,
-    and queues outputs, which `poll` returns one by one. An output is either an event or an effect,
-    which is an I/O operation that the caller must perform. Options are keyword arguments.
+    The input methods, such as `receive_datagram`, `handle_timeout` and `join`, take the caller's
+    monotonic time in seconds as their last positional argument. These methods queue outputs, which
+    `poll` returns one by one. An output is either an event or an effect. An effect is an I/O
+    operation that the caller must perform. Options are keyword arguments.
 
     Args:
         name: The member's name, which must be unique in the cluster and 1 to 512 bytes of UTF-8.
@@ -190,7 +191,7 @@ class Memberlist:
         accept_merge: Callable[[list[Node]], bool],
         stream_ping: Callable[[Node], bool],
     ) -> None:
-        """Create the components and connect their callbacks."""
+        """Create the objects that implement the protocol rules, and connect their callbacks."""
         core, table, news = self._core, self._table, self._news
         self._membership = Membership(
             core,
@@ -337,7 +338,10 @@ class Memberlist:
         return self._core.timers.next()
 
     def handle_timeout(self, now: float) -> None:
-        """Fire the timers that are due at `now`, each only once; an early call does nothing."""
+        """Fire the timers that are due at `now`; an early call does nothing.
+
+        However late the call is, a periodic timer fires only once.
+        """
         core = self._core
         core.advance(now)
         if self._over:
@@ -407,8 +411,8 @@ class Memberlist:
         """Accept a TCP stream that another member opened to this member.
 
         Returns:
-            The stream's number, which is odd. After this member has left, the result is -1, and the
-            driver must close the connection.
+            An odd number that identifies the stream. After this member has left, the result is -1,
+            and the caller must close the connection.
         """
         if self._messages is not None:
             raise ValueError(_NO_ADDRESS)
@@ -455,12 +459,14 @@ class Memberlist:
         `JoinFinished`.
 
         Args:
-            seeds: The addresses to contact. A host may be a name that the driver resolves. If this
-                member has no address, pass member names instead.
+            seeds: The addresses to contact. An address may contain a host name, which the caller
+                must resolve when it opens the stream. If this member has no address, pass member
+                names instead.
             now: The current time.
-            names: The expected member name at each seed, for example from a snapshot. Each member
-                is first pinged by name. If the member does not respond, its seed is skipped,
-                because another cluster may now use that address.
+            names: The expected member name at each seed, for example from a snapshot. Each seed
+                first receives a ping to which only the member with that name responds. If the
+                member does not respond, its seed is skipped, because another cluster may now use
+                that address.
             remember: Whether to remember the seeds, and retry them periodically to heal a
                 partition. If `names` is given, the named members are remembered instead.
 
@@ -549,11 +555,11 @@ class Memberlist:
     def look_for(self, name: str, address: Address, now: float) -> None:
         """Ping the member `name` at `address`, and exchange member lists if it responds.
 
-        This member automatically retries up to `config.remembered_max` dead members for
-        `config.remembered_time` seconds. Use this method to contact a member that is not being
-        retried, or to make an attempt immediately. If a member with a different name now has
-        `address`, that member receives one ping and no state is exchanged. The ping thus guards
-        against joining another cluster that has reused the address.
+        This member automatically keeps trying to contact up to `config.remembered_max` dead members
+        for `config.remembered_time` seconds. Use this method to contact any other member, or to
+        make an attempt immediately. If a member with a different name now has `address`, that
+        member receives one ping and no state is exchanged. The ping thus guards against joining
+        another cluster that has reused the address.
 
         Raises:
             ValueError: `address` is not an IP and a port.
@@ -585,8 +591,8 @@ class Memberlist:
     def update_address(self, address: Address, now: float) -> None:
         """Change this member's advertised address, and gossip it with a higher incarnation.
 
-        The driver must already listen on the new address. This member keeps its records of the
-        other members, and its active suspicions. Other members first ping the old address, and
+        The caller must already be listening on the new address. This member keeps its records of
+        the other members, and its active suspicions. Other members first ping the old address, and
         accept the new address if no response arrives within twice `config.probe_timeout`. If the
         old address still responds, the other members report a `NameConflict` until this member
         notifies them of the move, which it does automatically. By default, HashiCorp's memberlist
@@ -640,7 +646,8 @@ class Memberlist:
 
         Raises:
             PayloadTooLarge: `payload` doesn't fit a packet.
-            QueueFull: `config.user_broadcasts_max` broadcasts are already queued.
+            QueueFull: `config.user_broadcasts_max` broadcasts are already queued, and this
+                broadcast supersedes none of them.
             NotRunning: This member has left.
         """
         if self._over:
@@ -712,7 +719,8 @@ class Memberlist:
     def ping(self, name: str, now: float) -> int:
         """Ping a member once and return the ping's number.
 
-        Outputs: one `PingCompleted` or `PingFailed`. The result affects neither the health score
+        Outputs: one `PingCompleted` or `PingFailed`. The ping's outcome affects neither the health
+            score
         nor any member's state.
 
         Raises:
@@ -762,7 +770,7 @@ class Memberlist:
         self._finish(told=self._news.farewell_told)
 
     def _finish(self, *, told: bool) -> None:
-        """Complete the leave: stop all components, and emit `MemberlistLeft`."""
+        """Complete the leave: stop all protocol activity, and emit `MemberlistLeft`."""
         self._over = True
         self._exchanges.stop()
         self._detector.stop()
