@@ -2,8 +2,8 @@
 
 Except in `stop`, every state change of a known peer goes through `_store`. This member's own record
 changes only in `renew`, `move` and `leave`. This module manages suspicions and refutation, and
-decides whether a member may change its address. The module is independent of probes, packets and
-streams.
+decides whether a member may change its address. Other modules run the probes, decode the packets
+and manage the streams.
 
 A claim is any statement about a member in a message. An `AddressClaim` is a claim that can't be
 decided until an address has been pinged.
@@ -198,7 +198,7 @@ class Membership:
         self._core.emit(NodeRefused(node, reason))
 
     def _correct(self, known: Node, to: Address) -> None:
-        """Send a member its stored record `known`, after the member announced a stale incarnation.
+        """Send the stored record `known` to a member that has announced a stale record of itself.
 
         Deviation: memberlist does not correct a restarted member's stale incarnation until the next
         push/pull (memberlist #311).
@@ -226,10 +226,10 @@ class Membership:
         first.
 
         Deviation: HashiCorp's memberlist relies on `dead_reclaim_time` and does not ping the old
-        address (memberlist #307). It also accepts a move with a lower incarnation. Here the
-        incarnation must always be higher, so that a stale record cannot move a member. A peer may
-        restart at a new address with a lower incarnation. If the old address does not respond, a
-        suspect message is sent to the new address, so that the peer raises its incarnation.
+        address (memberlist #307). That library also accepts a move with a lower incarnation. Here a
+        move needs a higher incarnation, so that a stale record cannot move a member. If a peer
+        restarts at a new address without a higher incarnation, and its old address does not
+        respond, the peer is sent a suspect message. The peer then raises its incarnation.
         """
         if node.incarnation > known.incarnation and self._may_move(known):
             self._welcome(node, known)
@@ -573,7 +573,7 @@ class Membership:
             self._news.send_plain(source, self.own_message())
 
     def _remind(self, known: Node | None, source: Address | None) -> None:
-        """Send this member's record to a peer that gossips a claim that was already refuted.
+        """If a stale claim is about this member, send this member's record to the claim's source.
 
         Deviation: memberlist ignores the stale claim. A peer that lost every copy of the refutation
         then declares this member dead although this member responds to probes (observed at 30 %
@@ -678,8 +678,8 @@ class Membership:
         """Merge a push/pull record whose state is left, dead or suspect.
 
         A left record is applied as a leave. A dead or suspect record is treated as a suspect
-        message, which the member can refute. A state exchange alone therefore never declares a
-        member dead.
+        message, which the member can refute. A dead record therefore does not bypass the suspicion
+        timeout.
         """
         if node.state is LEFT:
             self.dead(Dead(node.incarnation, node.name, node.name), None)

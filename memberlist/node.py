@@ -43,10 +43,10 @@ ALIVE, SUSPECT, DEAD, LEFT = NodeState
 
 
 class Node:
-    """The record of one cluster member; treat it as immutable, because tables may share it.
+    """The record of one cluster member; treat the record as immutable.
 
-    For speed, the class is not frozen, because a record is created for each distinct gossip
-    message. The simulator verifies that records do not change.
+    Several member tables may share one record. For speed, the class is not frozen, because a record
+    is created for each distinct gossip message. The simulator verifies that records do not change.
 
     Attributes:
         name: The member's name, which is unique in the cluster; 1 to `NAME_SIZE_MAX` bytes of
@@ -162,7 +162,10 @@ def is_valid_name(name: str) -> bool:
 
 
 def is_resolved(address: Address) -> bool:
-    """Return whether an address needs no DNS lookup: it is `(ip, port)` or `(name, 0)`."""
+    """Return whether an address needs no DNS lookup.
+
+    Such an address is `(ip, port)`, or `(name, 0)` for a member that is addressed by name.
+    """
     return address[1] == 0 or is_ip(address[0])
 
 
@@ -206,6 +209,8 @@ def unpack_ipv4(packed: bytes) -> str:
 
 def canonical(address: Address) -> Address:
     """Return an address with its IP address normalised, or its host name in lower case.
+
+    The address `(name, 0)` of a member that is addressed by name is returned unchanged.
 
     >>> canonical(("::ffff:10.0.0.1", 7946)), canonical(("DB.example", 7946))
     (('10.0.0.1', 7946), ('db.example', 7946))

@@ -1,9 +1,9 @@
 """The outputs of a `Memberlist`: effects for the driver, events for the application.
 
 An effect is an I/O request for the driver, the code that owns the sockets. Effects have imperative
-names, and the protocol tolerates an effect that fails. Events have past-tense names, and events
-about suspected or failed members include the reason (`Evidence`). Effects and events share one
-queue, in the order in which they occurred.
+names, and the protocol tolerates an effect that fails. An event reports something that has
+happened. Events about suspected or failed members include the reason (`Evidence`). Effects and
+events share one queue, in the order in which they occurred.
 """
 
 from __future__ import annotations
@@ -208,6 +208,7 @@ class MemberSuspected:
     """A member is suspected of having failed.
 
     The member is declared dead unless it refutes the suspicion within `evidence.timeout` seconds.
+    Confirmations of the suspicion can shorten that timeout.
 
     The event is emitted again if the member is suspected at a higher incarnation number.
     """
@@ -427,9 +428,10 @@ class MessageReceived:
     """Application data arrived from another member, in a broadcast or a direct message.
 
     Attributes:
-        source: The source address. For a broadcast, this is the member that forwarded the
-            broadcast. If the data arrived on a TCP stream, the port is the connection's ephemeral
-            port, and not the port on which the sender listens.
+        source: The source address. For a broadcast, this is the address of the member that queued
+            the broadcast; a receiver does not forward broadcasts automatically. If the data arrived
+            on a TCP stream, the port is the connection's ephemeral port, and not the port on which
+            the sender listens.
         payload: The application's data.
         reliable: True if the data arrived on a stream (TCP), and False if it arrived in a packet
             (UDP).
@@ -442,7 +444,7 @@ class MessageReceived:
 
 @frozen
 class MessageDelivered:
-    """A reliable message was written to the receiver's stream, and no error was returned.
+    """A reliable message was written to a stream, and the receiver returned no error.
 
     The protocol has no acknowledgement. The receiver closes the stream after reading the message,
     and the sender cannot distinguish this normal close from a broken connection. The event
