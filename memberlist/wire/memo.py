@@ -19,8 +19,8 @@ class Memo(Generic[Value]):
     copied to the recent generation. As a fast path, callers may look up a key directly in `recent`.
 
     Attributes:
-        recent: The dict of the recent generation. Callers must not modify it or keep a reference to
-            it, because a full dict is replaced.
+        recent: The dict of the recent generation. Callers must not modify the dict. They must not
+            keep a reference either, because the cache starts a new dict when this one is full.
     """
 
     __slots__ = ("_older", "_size", "recent")

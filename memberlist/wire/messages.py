@@ -1,6 +1,7 @@
-"""The wire messages as plain objects, with one class per message type.
+"""The wire messages as plain objects.
 
-The alive message has no class here; it is represented by the `Node` that it announces.
+The alive message has no class here; it is represented by the `Node` that it announces. The types
+that only wrap other messages, such as compound and compressed messages, have no class either.
 
 This module neither encodes messages (see codec.py) nor handles them (see inbox.py and exchange.py).
 The codec maps the attribute names to the field names of HashiCorp's wire format.

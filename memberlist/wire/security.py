@@ -202,7 +202,7 @@ def sealed_size(size: int, version: int) -> int:
 
 
 def _without_padding(plaintext: bytes) -> bytes:
-    """Remove the padding, whose size is stored in the last byte; do not check its other bytes.
+    """Remove the padding. The last byte gives its size; the other padding bytes are not checked.
 
     `plaintext` is never empty, because a message of encryption version 0 has at least one 16-byte
     block.

@@ -348,7 +348,9 @@ class StreamDecoder:
     def _read_nodes_together(self) -> None:
         """Decode all buffered push/pull entries but the last, by splitting at `NODE_STATE_PREFIX`.
 
-        A resulting piece is a whole entry if it is in the cache or decodes without leftover bytes.
+        A resulting piece is a whole entry if it decodes without leftover bytes, or if it is in the
+        codec's cache of known entries.
+
         Splitting fails if an entry contains the prefix, for example in its metadata. It also fails
         if an entry does not start with the prefix, for example because its fields are not in
         alphabetical order. A piece may then be part of an entry, or more than one entry. From the
@@ -429,7 +431,7 @@ class StreamDecoder:
         return value
 
     def _unpack(self, inner: bytes) -> None:
-        """Replace the buffer with `inner`, the decrypted or decompressed data, to decode next."""
+        """Continue decoding from `inner`, the decrypted or decompressed data, as the new buffer."""
         self._buffer = bytearray(inner)
         self._whole = True
         self._step = self._read_kind
