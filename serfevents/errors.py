@@ -1,8 +1,8 @@
 """The exceptions of the `serfevents` package.
 
-If an input method raises an exception, the state machine is unchanged. The package's decoding
-functions raise `DecodeError`, but the state machine's input methods do not: they emit a
-`PayloadRejected` event instead.
+If an input method raises an exception, the state machine is unchanged. The functions that decode a
+peer's message raise `DecodeError`. The state machine's input methods catch that exception, and emit
+a `PayloadRejected` event instead.
 """
 
 from __future__ import annotations
@@ -79,7 +79,9 @@ class UnknownQuery(SerfEventsError):
 
     Attributes:
         query: The query number that was passed to `respond`.
-        reason: `unknown`, `answered`, `expired` or `received by another member`.
+        reason: `unknown`, `answered`, `expired` or `received by another member`. The reason
+            `received by another member` means that `respond` was given a query that a different
+            `SerfEvents` instance emitted.
     """
 
     def __init__(self, query: int, reason: str) -> None:

@@ -96,7 +96,10 @@ class Keys:
         core.emit(ChangeKeyring(asked, change, key))
 
     def changed(self, number: int, error: str) -> None:
-        """Respond to the member that requested a keyring change, once the change is done."""
+        """Send the result of a keyring change to the member that requested the change.
+
+        `number` identifies the `ChangeKeyring` output. `error` is empty if the change succeeded.
+        """
         query = self._changes.pop(number, None)
         if query is not None:
             self._respond(query, KeyResponse(result=not error, message=error))

@@ -1,4 +1,4 @@
-"""A Lamport clock: a counter that stays ahead of every time seen in a received message.
+"""A Lamport clock: a counter that stays ahead of the timestamps of received messages.
 
 This module does not depend on the message formats. Source: Lamport, Time, Clocks, and the Ordering
 of Events in a Distributed System (1978); serf/lamport.go.

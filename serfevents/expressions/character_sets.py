@@ -61,7 +61,8 @@ class NamedClass:
 
     Attributes:
         ranges: The inclusive (first, last) ranges of the class's code points.
-        category: The prefix of the class's Unicode general categories, such as `L` or `Lu`.
+        category: A Unicode general category such as `Lu`, or one letter such as `L` for all
+            categories that start with that letter.
         script: The Unicode script of the class.
         negated: Whether the class matches the complement instead.
     """

@@ -1,4 +1,4 @@
-"""The compiled form of regular expressions, and the operators that combine fragments.
+"""The compiled form of regular expressions, and functions that combine compiled subexpressions.
 
 A program is a list of instructions with relative jumps, so the instructions of a repeated
 subexpression can be copied unchanged. A program only decides whether an expression matches: lazy
@@ -147,7 +147,9 @@ def repeated(fragment: Fragment, least: int, most: int | None, *, counted: bool)
 def _over(
     fragments: Sequence[Fragment], instructions: Sequence[Instruction], copies: int | None = None
 ) -> Fragment:
-    """Return a fragment of `instructions`, one nesting level above its operands `fragments`.
+    """Wrap `instructions` in a `Fragment` whose height is one more than the highest operand's.
+
+    `fragments` are the operands from which `instructions` were built.
 
     Raise `InvalidExpression` if the fragment exceeds `SIZE_MAX` or `HEIGHT_MAX`.
     """

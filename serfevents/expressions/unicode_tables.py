@@ -71,7 +71,7 @@ def orbit(code: int) -> tuple[int, ...]:
 
 
 def _look_up(code: int, starts: list[int], owners: list[str]) -> str:
-    """Return the category or script of the run of code points that contains `code`."""
+    """Return the category or script of `code`, from the two lists that `_runs` returns."""
     return owners[bisect_right(starts, code) - 1]
 
 
