@@ -152,7 +152,15 @@ class RemoteExec:
 
 
 def _command(job: dict[str, Any], script: Path) -> list[str]:
-    """Return a job's command line; if the job has a script, first write it to `script`."""
+    """Return a job's command line, from the job's `Args`, `Script` or `Command`, in that order.
+
+    `Args`, which `consul exec -shell=false` sets, is run without a shell. The content of `Script`
+    is first written to the file `script`.
+    """
+    if args := job.get("Args"):
+        if isinstance(args, list) and all(isinstance(arg, str) for arg in args):
+            return args
+        LOGGER.warning("ignored the `Args` field of an `exec` job: not a list of strings")
     if not job.get("Script"):
         return ["/bin/sh", "-c", job.get("Command", "")]
     script.write_bytes(base64.b64decode(job["Script"]))

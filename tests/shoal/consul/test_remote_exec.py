@@ -1,0 +1,61 @@
+"""An agent runs jobs in the formats that HashiCorp's `consul exec` writes."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from shoal.consul.agent.remote_exec import RemoteExec
+
+pytestmark = pytest.mark.real_time
+
+
+def run_job(job: dict[str, Any]) -> tuple[bytes, int]:
+    """Run `job`, and return the job's output and exit code."""
+
+    async def run() -> tuple[bytes, int]:
+        written: dict[str, bytes] = {}
+        exited = asyncio.Event()
+
+        async def read(*_: Any) -> Any:
+            return SimpleNamespace(value={"Value": json.dumps(job)})
+
+        async def write(_token: str, _put: Any, key: str, value: bytes, *_: Any) -> bool:
+            written[key.removeprefix("p/s/n/")] = value
+            if key.endswith("/exit"):
+                exited.set()
+            return True
+
+        client: Any = SimpleNamespace(read=read, write=write)
+        jobs = RemoteExec("n", client, str)
+        jobs.start_job({"Payload": json.dumps({"Prefix": "p", "Session": "s"})})
+        await asyncio.wait_for(exited.wait(), 10)
+        await jobs.close()
+        output = b"".join(value for key, value in written.items() if key.startswith("out/"))
+        return output, int(written["exit"])
+
+    return asyncio.run(run())
+
+
+def test_args_are_run_without_a_shell() -> None:
+    assert run_job({"Args": ["echo", "$HOME;", "a  b"]}) == (b"$HOME; a  b\n", 0)
+    assert run_job({"Args": ["false"]}) == (b"", 1)
+
+
+def test_a_missing_program_is_reported() -> None:
+    output, code = run_job({"Args": ["/no/such/program"]})
+
+    assert b"/no/such/program" in output
+    assert code == 255
+
+
+@pytest.mark.parametrize(("args", "warns"), [(None, False), ([], False), ("a", True), ([1], True)])
+def test_the_command_is_run_if_args_are_empty_or_invalid(
+    args: Any, warns: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    assert run_job({"Command": "echo a", "Args": args}) == (b"a\n", 0)
+    assert ("not a list of strings" in caplog.text) == warns
