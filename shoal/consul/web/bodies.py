@@ -4,8 +4,7 @@ A body's timeout is `TIME` seconds, plus one second for each `RATE` bytes receiv
 incomplete bodies together exceed `SIZE_MAX` bytes, the oldest body is aborted. A body that is sent
 without pauses is rarely aborted, because such a body is normally complete before it becomes the
 oldest. A body whose own size limit is above `SIZE_MAX`, such as a snapshot, may grow to that limit.
-However, `SIZE_MAX` applies again whenever part of a body with a smaller limit is read, so the large
-body may then be aborted.
+While such a body is incomplete, its limit replaces `SIZE_MAX` as the maximum total size.
 """
 
 from __future__ import annotations
@@ -32,6 +31,7 @@ class Bodies:
     def __init__(self) -> None:
         self._sizes: dict[asyncio.Timeout, int] = {}  # the oldest first
         self._size = 0
+        self._large_limits: dict[asyncio.Timeout, int] = {}  # only limits above `SIZE_MAX`
 
     async def read(self, content: StreamReader, limit: int) -> tuple[bytes, int]:
         """Read a request body, and return the body and its size in bytes.
@@ -46,6 +46,8 @@ class Bodies:
         parts, size, began = [], 0, asyncio.get_running_loop().time()
         time = asyncio.timeout_at(began + TIME)
         self._sizes[time] = 0
+        if limit > SIZE_MAX:
+            self._large_limits[time] = limit
         try:
             async with time:
                 async for part in content.iter_any():
@@ -56,11 +58,11 @@ class Bodies:
                     self._count(time, len(part))
                     if not time.expired():
                         time.reschedule(began + TIME + size / RATE)
-                    self._make_room(max(SIZE_MAX, limit))
+                    self._make_room()
         except TimeoutError:
             raise ConsulError(408, "Timed out reading the request body") from None
         finally:
-            self._size -= self._sizes.pop(time, 0)
+            self._forget(time)
         return b"".join(parts), size
 
     def _count(self, time: asyncio.Timeout, size: int) -> None:
@@ -68,10 +70,14 @@ class Bodies:
             self._sizes[time] += size
             self._size += size
 
-    def _make_room(self, limit: int) -> None:
-        """Abort incomplete bodies, oldest first, until at most `limit` bytes remain buffered."""
-        while self._size > limit:
+    def _forget(self, time: asyncio.Timeout) -> None:
+        self._size -= self._sizes.pop(time, 0)
+        self._large_limits.pop(time, None)
+
+    def _make_room(self) -> None:
+        """Abort incomplete bodies, oldest first, while their total size exceeds the maximum."""
+        while self._size > max(self._large_limits.values(), default=SIZE_MAX):
             oldest = next(iter(self._sizes))
-            self._size -= self._sizes.pop(oldest)
+            self._forget(oldest)
             if not oldest.expired():
                 oldest.reschedule(0.0)

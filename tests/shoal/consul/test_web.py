@@ -16,6 +16,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 from types import ModuleType
 from typing import Any
+from unittest import mock
 from urllib.error import HTTPError
 from urllib.parse import quote
 from urllib.request import Request, urlopen
@@ -24,6 +25,7 @@ import pytest
 
 from kvstore.entry import Record as Row
 from shoal.consul.agent.error_texts import ConfigurationError
+from shoal.consul.errors import ConsulError
 from shoal.consul.state import keys, transactions
 from shoal.consul.testing import Server, server
 from shoal.consul.web import bodies, connections
@@ -242,6 +244,26 @@ def test_the_oldest_incomplete_body_is_evicted(
         assert first.recv(100).startswith(b"HTTP/1.1 408")
         second.sendall(bytes(200_000))
         assert second.recv(100).startswith(b"HTTP/1.1 200")
+
+
+def test_a_small_body_does_not_evict_a_body_with_a_higher_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(bodies, "SIZE_MAX", 100)
+    reader = bodies.Bodies()
+
+    async def read(limit: int, size: int, meanwhile: Any = None) -> int:
+        async def parts() -> Any:
+            yield bytes(size)
+            if meanwhile is not None:
+                await asyncio.create_task(meanwhile)
+            yield b"."
+
+        return (await reader.read(mock.Mock(iter_any=parts), limit))[1]
+
+    assert asyncio.run(read(1000, 500, meanwhile=read(80, 10))) == 501
+    with pytest.raises(ConsulError, match="Timed out"):  # `SIZE_MAX` applies again
+        asyncio.run(read(80, 60, meanwhile=read(80, 60)))
 
 
 def test_a_snapshot_upload_without_permission_is_rejected_before_its_body() -> None:
