@@ -292,9 +292,10 @@ def _coerce(kind: Fields, value: str, name: str) -> str | int | bool:
             raise FilterError(f'{reason}.ParseInt: parsing "{value}": value out of range')
         return int(value)
     if kind == FLAG:
-        if value not in {"1", "t", "T", "true", "True", "TRUE", "0", "f", "F", "false", "False"}:
+        is_true = value in {"1", "t", "T", "true", "True", "TRUE"}
+        if not is_true and value not in {"0", "f", "F", "false", "False", "FALSE"}:
             raise FilterError(f'{reason}.ParseBool: parsing "{value}": invalid syntax')
-        return value[:1] in "1tT"
+        return is_true
     return value
 
 

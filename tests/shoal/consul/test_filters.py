@@ -1,0 +1,16 @@
+"""Filter expressions."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.consul.rules.filters import FLAG, select
+
+
+@pytest.mark.parametrize(
+    ("words", "value"), [("1 t T true True TRUE", True), ("0 f F false False FALSE", False)]
+)
+def test_booleans_have_the_spellings_that_go_accepts(words: str, value: bool) -> None:
+    records = [{"On": True}, {"On": False}]
+    for word in words.split():
+        assert select(f"On == {word}", {"On": FLAG}, records) == [{"On": value}]
