@@ -34,12 +34,22 @@ def rtt(line: Line) -> int:
 
 
 def _of_servers(datacenters: list[dict[str, Any]]) -> dict[str, Any]:
-    """Return the WAN network coordinates of all servers, keyed by `NODE.DATACENTER`."""
-    return {
-        f"{server['Node'].partition('.')[0]}.{datacenter['Datacenter']}": server["Coord"]
-        for datacenter in datacenters
-        for server in datacenter["Coordinates"]
-    }
+    """Return the WAN network coordinates of all servers, keyed by `NODE.DATACENTER`.
+
+    A `Node` field may already end with `.DATACENTER`. A node name that contains dots may be
+    abbreviated to its first label, unless another server has that name.
+    """
+    abbreviated: dict[str, Any] = {}
+    full: dict[str, Any] = {}
+    for datacenter in datacenters:
+        suffix = f".{datacenter['Datacenter']}"
+        for server in datacenter["Coordinates"]:
+            name, coordinate = server["Node"], server["Coord"]
+            abbreviated[name.partition(".")[0] + suffix] = coordinate
+            full[name + suffix] = coordinate
+            if name.endswith(suffix):
+                full.setdefault(name, coordinate)
+    return abbreviated | full
 
 
 COMMAND: Final = Command(
