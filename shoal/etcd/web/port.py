@@ -91,17 +91,18 @@ class PortConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Process received bytes."""
         connection = self._http2
-        self._port.telemetry.received += len(data)
         self._keepalive.received()
         if connection is None:
             self._first += data
             if self._first.startswith(PREFACE):
                 connection, data = self._begin(), self._first[len(PREFACE) :]
+                self._port.telemetry.received += len(PREFACE)
             elif not PREFACE.startswith(self._first):
                 self._hand_over()
                 return
             else:
                 return
+        self._port.telemetry.received += len(data)
         self._is_receiving = True
         connection.receive(data)
         if connection.pings:

@@ -39,6 +39,22 @@ def test_a_ping_soon_after_another_is_acknowledged_later_and_in_order(monkeypatc
     assert asyncio.run(writes()) == [acks[0], acks[1], acks[0], acks[2] + acks[3]]
 
 
+def test_only_the_bytes_of_grpc_connections_are_counted():
+    async def count(*reads):
+        telemetry = Telemetry()
+        connection = port.Port({}, mock.Mock(), telemetry, mock.Mock(), make_settings({}))()
+        connection.connection_made(mock.Mock(get_extra_info={}.get))
+        for data in reads:
+            connection.data_received(data)
+        connection.connection_lost(None)
+        return telemetry.received
+
+    ping = frame(PING, 0, 0, bytes(8))
+    assert asyncio.run(count(b"GET /health HTTP/1.1\r\n\r\n")) == 0
+    assert asyncio.run(count(b"P", b"OST /v3/kv/put HTTP/1.1\r\n\r\n")) == 0
+    assert asyncio.run(count(PREFACE[:1], PREFACE[1:] + ping, ping)) == len(PREFACE + 2 * ping)
+
+
 def test_the_size_is_computed_once_for_a_batch_of_writes():
     batched, stepwise = EtcdReplica(), EtcdReplica()
     puts = [pb.PutRequest(key=b"%d" % (n % 3), value=bytes(n)) for n in range(10)]
