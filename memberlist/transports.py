@@ -6,8 +6,10 @@ duplicate or reorder messages.
 
 Every memberlist stream carries one request and at most one response. `Messages` therefore needs no
 connections. `Messages` splits the request into chunks, and retransmits the request up to five
-times, until the response arrives or the stream times out. The receiver processes a request once,
-and responds to retransmissions from a cache if the response fitted in the cache.
+times, until the response arrives or the stream times out. The receiver remembers a request for
+twice `Config.stream_timeout`, and does not process the request again during that time. Instead, the
+receiver responds to a retransmission with the cached response, if the cache had room for the
+response.
 """
 
 from __future__ import annotations
@@ -123,7 +125,7 @@ class Messages:
     """Carries packets and streams in messages to named peers.
 
     Args:
-        core: The member's shared state, which provides the clock, the timers and the output queue.
+        core: The object that holds this member's configuration, clock, timers and output queue.
 
     Raises:
         ValueError: A packet would not fit in `Config.message_size`.

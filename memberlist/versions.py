@@ -2,9 +2,9 @@
 
 A member announces six bytes: the minimum, maximum and current protocol version, followed by the
 minimum, maximum and current version of the application's protocol. Protocol version 1 is the
-oldest. Version 2 adds encryption version 1 and a port in the indirect ping. Version 3 adds pings
-over TCP, version 4 adds nacks, and version 5 adds checksums. A peer's support for these three
-features depends on its maximum version, not on its current version.
+oldest. Version 2 adds a new encryption format, and adds the target's port to indirect pings.
+Version 3 adds pings over TCP, version 4 adds nacks, and version 5 adds checksums. A peer's support
+for TCP pings, nacks and checksums depends on its maximum version, not on its current version.
 
 Source: memberlist `state.go` (`verifyProtocol`).
 """
@@ -29,8 +29,8 @@ def verify_protocol(alive: Iterable[bytes], everyone: Iterable[bytes]) -> str | 
     protocol version and to the application version.
 
     Members without versions are ignored, whereas HashiCorp's memberlist reads missing versions as
-    zeros. With HashiCorp's behaviour, one message without versions would stop all state exchanges
-    in the cluster.
+    zeros. With HashiCorp's behaviour, a single member record without versions could make every
+    push/pull in the cluster fail.
 
     Args:
         alive: The distinct `Node.versions` values of the alive members on both sides.

@@ -1,10 +1,10 @@
 """Check, without decoding a msgpack value, that its arrays are as long as their headers declare.
 
 msgpack allocates memory for as many elements as an array's header declares, at each level of
-nesting. A small input can therefore cause a very large allocation. To prevent that, decoders call
-`check_claims` before they decode data from a peer.
+nesting. A small input can therefore cause a very large allocation. A decoder can prevent that by
+calling `check_claims` before decoding data from a peer.
 
-The packages do not import each other, so each package that uses this check has a copy of this
+The `memberlist` and `serfevents` packages do not import each other, so each has a copy of this
 module. A test checks that the copies are identical.
 """
 

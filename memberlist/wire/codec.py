@@ -151,8 +151,8 @@ def encode_alive(node: Node) -> bytes:
     """Encode `node` as an alive message, whatever its state; cache the result in `node.wire`.
 
     Raises:
-        ValueError: The incarnation does not fit in 32 unsigned bits, the port does not fit in 16,
-            or `node.versions` is neither empty nor six bytes long.
+        ValueError: The incarnation does not fit in 32 unsigned bits, the port does not fit in 16
+            unsigned bits, or `node.versions` is neither empty nor six bytes long.
     """
     wire = node.wire
     if wire is None:
@@ -347,8 +347,8 @@ def encode_node_state(node: Node) -> bytes:
     """Encode `node` as a push/pull entry, and cache the result in `node.wire_state`.
 
     Raises:
-        ValueError: The incarnation does not fit in 32 unsigned bits, the port does not fit in 16,
-            or `node.versions` is neither empty nor six bytes long.
+        ValueError: The incarnation does not fit in 32 unsigned bits, the port does not fit in 16
+            unsigned bits, or `node.versions` is neither empty nor six bytes long.
     """
     entry = node.wire_state
     if entry is None:
@@ -446,8 +446,8 @@ def _state_of(fields: Fields) -> Node:
 def encode_ping(sequence: int, node: str, source: Address | None, source_name: str) -> bytes:
     """Encode a ping to the member `node`.
 
-    The sender's address is omitted if `source` is None, and the sender's name is omitted if
-    `source_name` is empty.
+    The sender's address is omitted if `source` is None or the sender is addressed by name. The
+    sender's name is omitted if `source_name` is empty.
     """
     return encode_ping_from(source_fields(source, source_name), sequence, node)
 
@@ -491,9 +491,9 @@ def decode_ping(data: bytes) -> Ping:
 def read_ping(data: bytes) -> PingFields:
     """Return the fields of a ping as a tuple, which is faster than creating a `Ping`.
 
-    One prober's pings to this member differ only in their sequence number. The bytes before and
-    after the sequence number are therefore looked up in caches instead of being decoded. Only small
-    pings that have all fields, in alphabetical order, are cached.
+    The pings that this member receives from one sender differ only in their sequence number. The
+    bytes before and after the sequence number are therefore looked up in caches instead of being
+    decoded. Only small pings that have all fields, in alphabetical order, are cached.
 
     Raises:
         DecodeError: `malformed`, `too-large`, `bad-field` or `bad-address`.

@@ -93,7 +93,8 @@ def decode_fields(data: bytes, *, exact: bool = False) -> Fields:
 
     Args:
         data: The encoded map, which may have at most `MESSAGE_SIZE_MAX` bytes.
-        exact: Whether to reject bytes after the map. Otherwise they are ignored, as in memberlist.
+        exact: Whether to reject bytes after the map. If false, those bytes are ignored, as in
+            HashiCorp's memberlist.
 
     Raises:
         DecodeError: `too-large`, or `malformed`.
@@ -122,10 +123,10 @@ def decode_fields(data: bytes, *, exact: bool = False) -> Fields:
 
 
 def take_uint(fields: Fields, key: bytes, maximum: int) -> int:
-    """Return an integer field from 0 to `maximum`; 0 if it is missing or nil.
+    """Return the value of an integer field, or 0 if the field is missing or nil.
 
     Raises:
-        DecodeError: The value has the wrong type or is out of range (reason `bad-field`).
+        DecodeError: The value is not an integer between 0 and `maximum` (reason `bad-field`).
     """
     value = fields.get(key)
     if type(value) is int and 0 <= value <= maximum:

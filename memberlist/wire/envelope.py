@@ -2,7 +2,8 @@
 
 A message contains a kind byte, the size of the sender's name (two bytes), that name in UTF-8, and a
 body. The body of a `PACKET` is a memberlist packet. The body of a `REQUEST` or a `RESPONSE` is a
-`Chunk` of the bytes that one side of a memberlist stream would carry. Integers are big-endian.
+`Chunk`, which holds part of the data that would otherwise be sent on a TCP stream. Integers are
+big-endian.
 
 HashiCorp's memberlist has no such format, and members that use UDP and TCP never send these
 messages.
