@@ -2,11 +2,11 @@
 
 `SerfEvents` implements Serf's wire format and is independent of the transport. The caller passes
 memberlist's outputs to `SerfEvents` as inputs, and turns the outputs of `SerfEvents` into
-memberlist calls. For `SerfEvents`, the common contract of Shoal's state machines is as follows:
+memberlist calls. Like Shoal's other state machines, `SerfEvents` follows these rules:
 
-1. *Inputs* change state, take `now` as their last positional argument and return None or a
-   handle, such as a query's number. Read-only methods and properties have no side effects. `poll`
-   removes and returns one output.
+1. *Inputs* are the methods that change state. They take `now` as their last positional argument and
+   return None or a handle, such as a query's number. Read-only methods and properties have no side
+   effects. `poll` removes and returns one output.
 2. After every input, or a batch of inputs, call `poll` until it returns None. If you poll late,
    outputs are delayed but never lost.
 3. `next_timeout` returns the next deadline. Call `handle_timeout` at that deadline. An early call
@@ -17,10 +17,11 @@ memberlist calls. For `SerfEvents`, the common contract of Shoal's state machine
 6. The caller executes the *effects*, which may fail: `Broadcast`, `SendReply`, `UpdateMeta`,
    `ChangeKeyring`, `Reconnect`, `Rejoin`, `LeaveMembership` and `Remember`. Every other output is
    an *event* for the application.
-7. Input from a peer never raises an exception. Input that cannot be processed is dropped and
-   counted in the statistics. Malformed input is also reported in a `PayloadRejected` event.
+7. Data from a peer never raises an exception. Data that cannot be processed is dropped and
+   counted in the statistics. Malformed data is also reported in a `PayloadRejected` event.
 8. An invalid call raises an exception before any state has changed.
-9. Every queue has a named limit in `Config`, except for the queue of outputs that `poll` drains.
+9. Every queue has a limit, except for the queue of outputs that `poll` drains. Most of the limits
+   are settings in `Config`.
 10. The state machine is stopped after `shutdown`, after a lost name conflict, and between `Left`
     and `rejoin`. While it is stopped, network input is ignored, and methods such as `fire` raise
     `NotRunning`.

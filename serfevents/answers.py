@@ -141,7 +141,7 @@ class Answers:
 
     Attributes:
         buffer: The IDs of recently received queries, for duplicate detection.
-        queries: The component to which responses to this member's own queries are delivered.
+        queries: The `Queries` object, which handles the responses to this member's own queries.
         internal: The handlers of Serf's internal queries, by query name without the `_serf_`
             prefix. Each handler is called as `handler(number, query)`, where `number` is the local
             number that this member assigned to the query.

@@ -23,7 +23,7 @@ def check_type(value: object, kind: type[Any], what: str) -> None:
 
 
 def own_stream(rng: Random, name: str) -> Random:
-    """Return a member's own random generator, seeded from the caller's generator and the name.
+    """Return a new random generator for a member, seeded from `rng` and the member's name.
 
     Without the name, two members with equal seeds would choose equal IDs for their queries. If two
     such queries had the same Lamport time, one would be dropped as a duplicate of the other.
@@ -47,7 +47,7 @@ def check_text(value: str, what: str) -> str:
 
 
 def check_name(name: str) -> str:
-    """Return a member's name, which must be a string of 1 to 128 bytes of UTF-8."""
+    """Return `name`, after checking that it is a string of 1 to 128 bytes of UTF-8."""
     size = len(check_text(name, "a name").encode("utf-8", "surrogateescape"))
     if not 0 < size <= VALID_NAME_SIZE_MAX:
         raise ValueError(f"a name must have 1 to {VALID_NAME_SIZE_MAX} bytes, not {name!r}")
@@ -57,8 +57,8 @@ def check_name(name: str) -> str:
 def check_keys(keys: object) -> None:
     """Raise TypeError unless `keys` is None or a function.
 
-    A function is required so that the state machine always reads the current gossip encryption
-    keys.
+    The argument is a function rather than a list, so that the state machine always reads the
+    current gossip encryption keys.
     """
     if keys is not None and not callable(keys):
         raise TypeError(

@@ -2,9 +2,9 @@
 
 A member recognises duplicates only within a window of the newest Lamport times, and drops every
 older message. Each new message advances that window, so the first messages of a large burst could
-already be too old when they reach a member. `Backlog` records which Lamport times are in flight, so
-that the state machine can reject a new message that would move the window past an in-flight
-message.
+already be too old when they reach a member. `Backlog` records which Lamport times are in flight.
+The state machine can then raise `QueueFull` if the application's next event or query would move the
+window past an in-flight message.
 
 Deviation: Serf accepts such a burst, and can lose part of it.
 """

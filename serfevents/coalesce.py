@@ -118,7 +118,10 @@ class NewestEvents:
         return self._count
 
     def add(self, event: UserEvent) -> None:
-        """Add an event; it replaces events of the same name with an older Lamport time."""
+        """Buffer `event`, unless a buffered event of the same name has a newer Lamport time.
+
+        Buffered events of the same name with an older Lamport time are discarded.
+        """
         events = self._newest.get(event.name)
         if events is None or events[0].ltime < event.ltime:
             self._count += 1 - len(events or ())

@@ -38,7 +38,7 @@ def _number(low: float, high: float, *, kind: type = float) -> _Check:
 
 
 def _flag(_: object, attribute: Attribute[Any], value: object) -> None:
-    """Reject a value that is not a bool: the string "false" from a file would be truthy."""
+    """Reject a value that equals neither True nor False, such as the string "false"."""
     if value not in (False, True):
         raise TypeError(f"{attribute.name} must be a bool, not {value!r}")
 

@@ -2,9 +2,9 @@
 
 A name conflict occurs when two members announce the same name from different addresses. This module
 starts votes on this member's name, and responds when another member starts a vote. To start a vote,
-this member sends a query, to which every other member responds with the address that it has
-recorded for the name. This member keeps the name if a majority of the responses report this
-member's address. A response from a member that has no record of the name is not counted.
+this member sends a query. Each member with a different name responds with the address that it has
+recorded for the disputed name. This member keeps the name if a majority of the responses report
+this member's address. A response from a member that has no record of the name is not counted.
 
 Deviation: if no member responds, this member keeps its name. In Serf, a member that gets no
 responses loses the vote, so a partition can shut down both conflicting members.

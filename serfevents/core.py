@@ -35,7 +35,8 @@ class Core:
         name: This member's name.
         config: The member's configuration.
         rng: The only source of randomness.
-        now: The latest time passed to any input, in seconds; it never decreases.
+        now: The latest time that was passed to the `SerfEvents`, in seconds. The value never
+            decreases.
         outputs: The outputs that have not been polled yet, oldest first.
         timers: The deadlines of all parts of the state machine.
         stats: The state machine's counters.
@@ -44,7 +45,8 @@ class Core:
         query_clock: The Lamport clock of queries.
         leaving: Whether `leave` was called without a later `rejoin`. A leaving member does not
             refute leave intents about itself.
-        member_count: The number of known members, which scales queue limits and gossip timeouts.
+        member_count: The number of known members. The estimated time for gossip to spread depends
+            on this number. If `queue_depth_min` is set, the queue limit also depends on it.
         waiting: Maps each unfinished broadcast's number to the broadcast's kind.
         backlogs: One `Backlog` for the user events in flight, and one for the queries in flight.
         own_broadcasts: The numbers of the unfinished event and query broadcasts that originate at
