@@ -49,7 +49,7 @@ class _EarlyIntent:
 
     Attributes:
         ltime: The intent's Lamport time.
-        evidence: Whether the intent is a join or a leave, as bit flags like `Entry.evidence`.
+        evidence: Bit flags for the kind of intent (join or leave), as in `Entry.evidence`.
         at: The arrival time, in seconds on the caller's clock.
     """
 
@@ -177,7 +177,10 @@ class Membership:
         self._changed(Change.LEAVE, entry.member)
 
     def _remember_gone(self, entry: Entry) -> None:
-        """Record a departure, update the snapshot, and stop queries from waiting for the member."""
+        """Record that a member failed, left or was pruned.
+
+        This method also updates the snapshot, and stops queries from waiting for the member.
+        """
         core = self._core
         entry.gone_at = core.now
         core.remember(NotAlive(entry.member.name))
@@ -289,7 +292,8 @@ class Membership:
     def _prune(self, entry: Entry) -> None:
         """Remove a member that has left.
 
-        If the member is still leaving, arm a timer that removes it after the leave has propagated.
+        If the member is still leaving, remove the member after a fixed delay, which gives the leave
+        intent time to propagate.
         """
         if entry.status is LEFT:
             self._forget(entry)
@@ -362,8 +366,8 @@ class Membership:
     def merge(self, state: PushPull, source: Source) -> None:
         """Merge the member statuses in a peer's push/pull `state`, without gossiping them. O(n).
 
-        A Lamport time that exceeds the local clock by more than `ltime_jump_max` aborts the merge
-        of the statuses, because the remaining statuses cannot be trusted either.
+        The merge stops if a Lamport time exceeds the local clock by more than `ltime_jump_max`,
+        because the remaining statuses cannot be trusted either.
         """
         core = self._core
         # The peer's clock is one higher than the Lamport time of its newest message.

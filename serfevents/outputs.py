@@ -78,7 +78,7 @@ class UpdateMeta:
 
 
 class KeyChange(Enum):
-    """An operation on a gossip keyring; each value is the name of Serf's query for it."""
+    """An operation on a gossip keyring; each value is the name of the corresponding Serf query."""
 
     INSTALL = "install-key"
     USE = "use-key"
@@ -198,7 +198,7 @@ class NameConflictDecided:
     """The vote that resolves a conflict over this member's name has finished.
 
     Attributes:
-        kept: Whether this member keeps its name; True if it has a majority of `votes`, or if
+        kept: Whether this member keeps its name. True if `ours` is more than half of `votes`, or if
             `votes` is 0. If False, the state machine has stopped. In that case, stop memberlist
             too, without leaving, because the name belongs to another member.
         votes: The number of members that responded with an address.

@@ -1,4 +1,4 @@
-"""Outgoing queries: the members expected to respond, and when a query has finished.
+"""Sends this member's queries, and decides when each query has finished.
 
 This module tracks the queries that await responses, and computes the default query timeout. Queries
 are keyed by Lamport time and ID, because two queries may have the same Lamport time. A query

@@ -28,7 +28,7 @@ class Alive:
 
 @frozen
 class NotAlive:
-    """A snapshot record that a member failed, left, or was pruned (`not-alive: NAME`)."""
+    """A snapshot record for a member that failed, left, or was pruned (`not-alive: NAME`)."""
 
     name: str
 
@@ -56,7 +56,7 @@ class QueryClock:
 
 @frozen
 class Leave:
-    """A snapshot record that this member left gracefully (`leave`).
+    """A snapshot record of this member's graceful leave (`leave`).
 
     When the snapshot is read, all earlier records are discarded unless `rejoin_after_leave` is set.
     """
