@@ -119,13 +119,13 @@ class Host:
     # --- inputs
 
     def receive(self, payloads: tuple[bytes, ...], source: Address, now: float) -> None:
-        """Pass the messages of one packet to the state machine."""
+        """Pass a packet's messages to the state machine, except those whose type is in `deaf`."""
         for payload in payloads:
             if not payload or payload[0] not in self.deaf:
                 self.machine.receive(payload, source, now)
 
     def merge(self, state: bytes, source: Address, join: bool, now: float) -> None:
-        """Pass another member's push/pull state to the state machine."""
+        """Pass a peer's push/pull state to the state machine, unless its type is in `deaf`."""
         if state[0] not in self.deaf:
             self.machine.merge(state, now, join=join, source=source)
 

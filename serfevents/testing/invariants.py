@@ -82,11 +82,14 @@ class Invariants:
     | `exactly-once` | no member delivers an event twice, even after restarting from its snapshot |
     | `order` | a new event has a higher Lamport time than all events its sender has seen |
     | `clock` | no Lamport clock decreases; the event clock exceeds each delivered event's time |
-    | `query` | queries and responses are reported once; each query finishes once, by its deadline |
+    | `query` | no query or response is reported twice; each query finishes once, by its deadline |
     | `status` | the changes reported for a member have a valid order, such as join before leave |
-    | `rebroadcast` | a member queues each intent at most once, plus once per join of its subject |
+    | `rebroadcast` | a member does not queue the same join or leave intent twice (see below) |
     | `bounded` | the number of outputs for one input is limited (see `OUTPUTS_MAX`) |
     | `busy` | after an input, no deadline is in the past |
+
+    The `rebroadcast` rule allows one more broadcast of an intent for each time that the member
+    named in the intent has joined.
     """
 
     def __init__(self, *, every: int = 1, coalesced: bool = False, events_max: int = 512) -> None:
@@ -135,7 +138,10 @@ class Invariants:
             life.deadlines[query] = deadline
 
     def delivered(self, name: str, event: tuple[int, str, bytes]) -> bool:
-        """Return whether a member received an event, given as (Lamport time, name, payload)."""
+        """Return whether member `name` has delivered a user event since the member last started.
+
+        `event` is the tuple (Lamport time, event name, payload).
+        """
         return event in self._lives[name].events
 
     def saw(self, name: str, output: Any) -> None:
