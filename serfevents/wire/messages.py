@@ -84,7 +84,7 @@ class UserEvent:
     """An application-defined event that is broadcast to all members.
 
     Attributes:
-        ltime: Lamport time of the event clock.
+        ltime: The event's Lamport time, from the clock that orders user events.
         name: The event's name, which handlers filter on.
         payload: Application-defined data, which Serf does not interpret.
         coalesce: Whether a receiver is allowed to skip this event in favour of a newer event with
@@ -102,11 +102,13 @@ class Query:
     """A query to the cluster.
 
     Attributes:
-        ltime: Lamport time of the query clock. `ltime` and `id` together identify the query.
+        ltime: The query's Lamport time, from the clock that orders queries. `ltime` and `id`
+            together identify the query.
         id: A random unsigned 32-bit integer.
         address: The address for responses; None if the message has no valid address.
         source: The name of the member that sent the query; empty if the sender omitted its name.
-        filters: The encoded filters. Only members that match every filter process the query.
+        filters: The encoded filters. A member handles the query only if the member matches all of
+            the filters.
         flags: See `QueryFlag`.
         relay_factor: The number of other members, 0 to 255, through which each responder sends
             extra copies of its response.
@@ -149,7 +151,7 @@ class QueryResponse:
 
 @define
 class Relay:
-    """A request that the receiving member forward a query response to the query's originator.
+    """Asks the receiving member to forward a query response to the query's originator.
 
     Attributes:
         address: The address to forward `message` to; None if the message has no valid address.
@@ -173,7 +175,7 @@ class NodeFilter:
 class TagFilter:
     """A filter that selects the members whose value of `tag` matches `expression`.
 
-    A missing tag is treated as an empty string.
+    `expression` is a regular expression. A missing tag is treated as an empty string.
     """
 
     tag: str

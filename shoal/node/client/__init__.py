@@ -1,1 +1,1 @@
-"""The client side of a node: finding the leader, retries and sessions."""
+"""The client side of a node, which finds the leader, retries requests and manages sessions."""

@@ -1,12 +1,12 @@
 """Sends store requests to the servers, and retries until a response arrives or time runs out.
 
-The client owns a Raft client session. A leader change delays a call, and the call fails if its
-timeout expires first. Retries are safe, because a command's serial number in the session prevents a
-second execution, and reads have no side effects.
+The client owns a Raft client session. During a leader change, a call waits for the new leader until
+the call's timeout expires. Retries are safe, because a command's serial number in the session
+prevents a second execution, and reads have no side effects.
 
 If a call is cancelled, its command may still be applied. Once all earlier commands have finished,
-the client's next command acknowledges the cancelled command's serial number. After the servers have
-applied that acknowledgement, they reject the cancelled command.
+the client's next command reports to the servers that the cancelled command is finished too. After
+the servers have applied that next command, they reject the cancelled command.
 
 Source: Raft dissertation 6.3 (sessions).
 """
@@ -69,13 +69,14 @@ class StoreClient:
 
     Args:
         name: The node's name, for the servers' logs.
-        servers: Returns the known servers by ID.
+        servers: A function that returns the known servers by ID.
         local: The ID and the `StoreServer` of the local server, or None.
         rng: The random number generator for retry delays, and for choosing a server to contact
             while the leader is unknown.
         timeout: The default request timeout, in seconds.
         entry_size_max: Maximum size of a log entry, in bytes.
-        encrypt: Returns the TLS stream for a connection to a server, or None for plaintext.
+        encrypt: A function that returns the TLS stream for a connection to a server, or None for
+            plaintext.
 
     Attributes:
         timeout: The default request timeout, in seconds.
@@ -164,9 +165,10 @@ class StoreClient:
                 the write in the same way as `write`.
 
         Returns:
-            A function that abandons the write. The caller must also call that function after the
-            coroutine passed to `on_retry` has finished. If nothing was sent, the result is None,
-            and the caller must use `write` instead.
+            A function that stops waiting for the response; the write may still be applied. The
+            caller must also call that function after the coroutine passed to `on_retry` has
+            finished. If nothing was sent, the result is None, and the caller must use `write`
+            instead.
         """
         session, server = self._session, self._leader_tracker.leader
         connection = self._connections.find_open(server, self._servers().get(server))
@@ -216,8 +218,9 @@ class StoreClient:
     def _release(self, session: Session, serial: int) -> None:
         """Mark the command with this serial number as finished in its session.
 
-        When all earlier commands have finished too, the session's next command acknowledges this
-        serial number. The servers then reject any delayed copy of this command.
+        When all earlier commands have finished too, the session's next command reports to the
+        servers that this command is finished. The servers then reject any delayed copy of this
+        command.
         """
         session.answered(serial)
         self._room.set()
