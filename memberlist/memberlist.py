@@ -720,8 +720,7 @@ class Memberlist:
         """Ping a member once and return the ping's number.
 
         Outputs: one `PingCompleted` or `PingFailed`. The ping's outcome affects neither the health
-            score
-        nor any member's state.
+        score nor any member's state.
 
         Raises:
             UnknownMember: No alive or suspect member has this name.
