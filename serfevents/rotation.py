@@ -1,9 +1,9 @@
 """Key rotation: replace the gossip encryption keys of all members with one new key.
 
 The stages are: install the new key, make it the primary key, and remove the old keys. After each
-stage, the rotation lists all members' keys to verify that the stage took effect. The new key is
-used only once every member has it, and an old key is removed only once no member encrypts with it.
-A failed member that recovers later would lack the new key. The verification of the first two stages
+stage, the rotation lists all members' keys to verify that the stage took effect. The new key is not
+used until every member has it, and an old key is not removed while any member encrypts with it. A
+failed member that recovers later would lack the new key. The verification of the first two stages
 therefore stops the rotation if any member is listed as failed. A stopped rotation reports its
 progress, and any member can run the rotation again.
 
@@ -93,7 +93,8 @@ class KeyRotation:
     def _answered(self, result: KeysAnswered) -> None:
         """Start the next stage if `result` shows that all members completed the current stage.
 
-        Otherwise, stop the rotation and emit `RotationStopped`.
+        Otherwise, stop the rotation and emit `RotationStopped`. A failed or newly joined member can
+        also stop the rotation; see `_absentees`.
         """
         rotation = self._rotation
         if rotation is None:
@@ -203,7 +204,7 @@ def check_rotation(rotation: bytes | Rotation) -> Rotation:
     """Validate a new encryption key or a stopped rotation, and return a `Rotation` for it.
 
     Raises:
-        TypeError: `rotation` is neither a key nor a `Rotation`.
+        TypeError: `rotation` is neither `bytes` nor a `Rotation`.
         ValueError: A key does not have 16, 24 or 32 bytes, or the rotation is already complete.
     """
     if isinstance(rotation, bytes):

@@ -1,10 +1,10 @@
 """The `SerfEvents` state machine: a sans-I/O implementation of Serf's protocol for one member.
 
-This module contains the state machine's input methods, validates their arguments, and creates the
-components that implement the protocol. The main protocol rules are in user_events.py, queries.py
-(outgoing queries), answers.py (incoming queries), membership.py (statuses and intents), keys.py
-(encryption keys) and conflict.py (name conflicts). The state machine does not depend on memberlist:
-the caller turns memberlist's events into inputs, and the outputs into memberlist calls.
+This module contains the state machine's public methods, which validate their arguments and delegate
+to other modules. The main protocol rules are in user_events.py, queries.py (outgoing queries),
+answers.py (incoming queries), membership.py (statuses and intents), keys.py (encryption keys) and
+conflict.py (name conflicts). The state machine does not depend on memberlist: the caller turns
+memberlist's events into inputs, and the outputs into memberlist calls.
 """
 
 from __future__ import annotations
@@ -90,9 +90,9 @@ _GOSSIPED: Final = (
 class SerfEvents:
     """One member's Serf state machine; the caller supplies messages and time, and does the I/O.
 
-    Every input method takes the caller's monotonic time in seconds as its last positional argument.
-    Input methods queue outputs (events to report and I/O to perform), which `poll` returns one by
-    one. Options are keyword arguments.
+    The input methods, such as `receive`, `handle_timeout` and `fire`, take the caller's monotonic
+    time in seconds as their last positional argument. These methods queue outputs (events to report
+    and I/O to perform), which `poll` returns one by one. Options are keyword arguments.
 
     Args:
         name: The member's name, which must be unique in the cluster and at most 128 bytes.
@@ -163,7 +163,7 @@ class SerfEvents:
         forget_after: Callable[[Member, float], float] | None,
         recovered: Recovered,
     ) -> None:
-        """Create the protocol components, and register the handler for each message type."""
+        """Create the objects that implement the protocol, and register the message handlers."""
         core, roster = self._core, Roster()
         self._roster = roster
         self._answers = Answers(core, roster, _after(recovered.query_clock))
@@ -298,11 +298,11 @@ class SerfEvents:
     def obsolete_broadcasts(self) -> tuple[int, ...]:
         """The `Broadcast.number` of each broadcast that the caller should stop gossiping.
 
-        Call `broadcast_finished` for each cancelled broadcast. A broadcast is obsolete if its
+        After cancelling such a broadcast, call `broadcast_finished`. A broadcast is obsolete if its
         Lamport time has fallen out of this member's duplicate-detection window. While this member
         has no alive or leaving peers, the broadcasts of its finished queries and of other members'
-        queries are obsolete too. If this member has no peers and no join is in progress, all event
-        broadcasts except the newest `EVENTS_KEPT_ALONE` are also obsolete.
+        queries are obsolete too. If, in addition, no join is in progress, all event broadcasts
+        except the newest `EVENTS_KEPT_ALONE` are also obsolete.
         """
         core = self._core
         events, queries = core.backlogs.values()  # hot path: hashing an enum is slow
@@ -630,7 +630,9 @@ class SerfEvents:
     def leave(self, now: float) -> None:
         """Leave gracefully, after gossiping this member's queued events and queries.
 
-        Outputs: a `Broadcast`, then `LeaveMembership`, and finally `Left`.
+        The wait for that gossip is limited by a timeout.
+
+        Outputs: a `Broadcast` of the leave intent, then `LeaveMembership`, and finally `Left`.
         """
         self._require_staying()
         self._advance(now)
@@ -655,7 +657,7 @@ class SerfEvents:
         self._membership.come_back()
 
     def shutdown(self, now: float) -> None:
-        """Stop immediately, without leaving; other members will report a failure."""
+        """Stop immediately, without leaving; other members will list this member as failed."""
         if self._enter(now):
             self._stop()
 
@@ -767,7 +769,7 @@ class SerfEvents:
             self._core.now = max(check_time(now), self._core.now)
 
     def _enter(self, now: float) -> bool:
-        """Advance to the time of an input; return False if the state machine has stopped."""
+        """Advance the clock to `now`; return False if the state machine has stopped."""
         self._advance(now)
         return not self._over
 
@@ -801,7 +803,7 @@ class SerfEvents:
         self._finish()
 
     def _finish(self) -> None:
-        """Stop all components; queued outputs can still be polled."""
+        """Stop all protocol activity; queued outputs can still be polled."""
         self._over = True
         self._joins = 0
         self._rotation.stop()

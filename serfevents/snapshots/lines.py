@@ -78,8 +78,9 @@ def decode_line(line: bytes) -> Record | None:
     """Decode a line, given without its line break, into a record; return None for a comment.
 
     Raises:
-        DecodeError: The line is malformed. The error's `reason` is `too-long`, `address`, `number`
-            or `unknown`.
+        DecodeError: The line is malformed. The error's `reason` is `too-long`, `address` (an
+            invalid address), `number` (an invalid Lamport time) or `unknown` (an unknown record
+            type).
 
     Deviation from Serf: this function rejects an address that is not an IP address and a port. Serf
     does not validate the address when it reads the line.

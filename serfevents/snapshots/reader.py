@@ -49,8 +49,9 @@ class Damage:
     Attributes:
         line: The line number, starting at 1.
         offset: The byte offset of the line, starting at 0.
-        reason: `torn` (the last line has no line break), `too-long`, `address`, `number`,
-            `unknown`, or `too-many-members`.
+        reason: `torn` (the last line has no line break), `too-long`, `address` (an invalid
+            address), `number` (an invalid Lamport time), `unknown` (an unknown record type), or
+            `too-many-members`.
         excerpt: The beginning of the line, at most `EXCERPT_MAX` bytes.
     """
 
